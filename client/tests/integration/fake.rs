@@ -329,6 +329,12 @@ impl ClusterService for Script {
     async fn compare_replicas(&self, _: Request<v1::CompareReplicasRequest>) -> Result<Response<v1::CompareReplicasResponse>, Status> {
         Err(Status::unimplemented("not in the script"))
     }
+    async fn start_erasure(&self, _: Request<v1::StartErasureRequest>) -> Result<Response<v1::StartErasureResponse>, Status> {
+        Err(Status::unimplemented("not in the script"))
+    }
+    async fn get_erasure(&self, _: Request<v1::GetErasureRequest>) -> Result<Response<v1::GetErasureResponse>, Status> {
+        Err(Status::unimplemented("not in the script"))
+    }
     async fn get_diagnostics(&self, _: Request<v1::GetDiagnosticsRequest>) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
         Err(Status::unimplemented("not in the script"))
     }

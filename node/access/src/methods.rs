@@ -101,11 +101,13 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
             ("FinalizeFormat", needs(ClusterAdmin, All)),
             ("GetClusterStatus", needs(ClusterRead, All)),
             ("GetDiagnostics", needs(ClusterAdmin, All)),
+            ("GetErasure", needs(ClusterAdmin, All)),
             // Clients with a region call this to find near nodes.
             ("ListNodes", Needs::Identity),
             ("SetLeaderRegions", needs(ClusterOperate, All)),
             ("SetStrictRules", needs(ClusterAdmin, All)),
             ("SetUnverifiedApprovals", needs(ClusterAdmin, All)),
+            ("StartErasure", needs(ClusterAdmin, All)),
         ],
     ),
     ("quorus.v1.ConcurrencyService", &[("ListConcurrency", needs(Read, Field))]),

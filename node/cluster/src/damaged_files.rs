@@ -8,7 +8,7 @@
 //! If this node gets the new replica of such a shard, too, a scan of the new rows may still read the damaged block. Then the
 //! replica is opened after the start that removes the file (`local_replicas`).
 //!
-//! Invariant: nothing is deleted here. The cluster replaces a replica only if another node can read its own.
+//! Invariant: nothing is deleted here. The cluster deletes a replica only after another one was read completely.
 
 use std::{
     sync::{
@@ -131,6 +131,7 @@ impl DamagedFiles {
             if self.files.iter().any(|file| file.table == Table::Meta) || fitness::read_state(disk, SYSTEM_GROUP).await.is_err() {
                 let warning = format!("the database file {} is damaged. {OWN_ROWS}", paths(&self.files));
                 tracing::error!("{warning}");
+                fitness.set_own_data_damaged(true);
                 check.warn(warning);
             }
             tokio::time::sleep(READ_AGAIN).await;

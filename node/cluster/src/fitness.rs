@@ -27,6 +27,7 @@ use quorus_node_state::{
     store::{ShardStore, StoreError},
     system::SYSTEM_GROUP,
 };
+use quorus_proto::peer::{DataCondition, FailingCopy};
 use quorus_raft::{
     Group, GroupId, ShardId,
     disk::{Disk, DiskError, Order, Table},
@@ -64,6 +65,8 @@ struct Inner {
     /// Since when groups have stopped again and again.
     failing: BTreeMap<GroupId, Instant>,
     disk: DiskCondition,
+    /// See [`crate::upkeep`].
+    data: DataCondition,
 }
 
 /// How well the disk of a node works.
@@ -142,6 +145,26 @@ impl Fitness {
     /// How well the disk works.
     pub fn disk(&self) -> DiskCondition {
         self.inner.lock().disk
+    }
+
+    /// What this node knows about the stored data.
+    pub fn data(&self) -> DataCondition {
+        let unfit = self.unfit();
+        let mut data = self.inner.lock().data.clone();
+        data.verified_groups.retain(|group| !unfit.contains_key(group));
+        data
+    }
+
+    pub(crate) fn set_verified(&self, groups: Vec<GroupId>) {
+        self.inner.lock().data.verified_groups = groups;
+    }
+
+    pub(crate) fn set_failing_copies(&self, copies: Vec<FailingCopy>) {
+        self.inner.lock().data.failing_copies = copies;
+    }
+
+    pub(crate) fn set_own_data_damaged(&self, is_damaged: bool) {
+        self.inner.lock().data.own_data_damaged = is_damaged;
     }
 
     /// The groups that this node can't lead, with the reasons.
@@ -255,7 +278,7 @@ impl Fitness {
 }
 
 /// Reads a whole replica, beginning with the run that could not be read before.
-async fn read_all(disk: &Arc<dyn Disk>, group: GroupId, run: Option<&RunKey>) -> Result<(), StoreError> {
+pub(crate) async fn read_all(disk: &Arc<dyn Disk>, group: GroupId, run: Option<&RunKey>) -> Result<(), StoreError> {
     let shards = stored_shards(&*disk.view(), group)?;
     let stores = || shards.clone().map(|shard| ShardStore::new(disk.clone(), shard));
     if let Some(RunKey { namespace, run_id }) = run {

@@ -6,6 +6,7 @@
 //! - [`reach`]: which nodes can't call each other.
 //! - [`finder`]: finds nodes that have new addresses.
 //! - [`fitness`], [`damaged_files`]: replicas and files that this node can't read.
+//! - [`upkeep`]: looks for damage, and erases removed data from the disk.
 //! - [`finalizer`]: activates the next format of stored data.
 //! - [`backup`], [`restore`]: writes an archive, and makes a new cluster from one.
 //! - [`recover`]: brings a cluster back that has lost its majority.
@@ -27,3 +28,4 @@ pub mod provided_keys;
 pub mod reach;
 pub mod recover;
 pub mod restore;
+pub mod upkeep;

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node_base::{clock::bound::ClockBound, folder::Folder, net::probe};
 use quorus_node_state::{formats::Support, system::SystemStore};
-use quorus_proto::peer::ProbeResponse;
+use quorus_proto::peer::{DataCondition, ProbeResponse};
 use quorus_raft::{GroupId, Peers};
 use quorus_raft::{Host, Taker};
 use quorus_tasks::{Restartable, Tasks};
@@ -90,6 +90,8 @@ pub struct Seen {
     pub unfit_shards: Vec<u32>,
     /// Shards whose replica on that node must be replaced.
     pub damaged_shards: Vec<u32>,
+    /// What the node knows about the stored data.
+    pub data: DataCondition,
     /// The release of the time zone database that the node uses.
     pub time_zone_data: String,
     /// The boot id of the node's process; 0 if an old version does not report it.
@@ -253,6 +255,11 @@ impl Liveness {
         self.nodes.lock().hurried_until.is_some_and(|until| Instant::now() < until)
     }
 
+    /// True if another node reports that its replica of a group must be replaced.
+    pub fn is_damaged_elsewhere(&self, group: GroupId) -> bool {
+        self.nodes.lock().answer.values().any(|seen| seen.damaged_shards.contains(&group))
+    }
+
     /// True if some node did not answer its last probe.
     pub fn misses_a_node(&self) -> bool {
         !self.nodes.lock().silent.is_empty()
@@ -317,6 +324,7 @@ impl Liveness {
                     differing_groups: answer.differing_groups,
                     unfit_shards: answer.unfit_shards,
                     damaged_shards: answer.damaged_shards,
+                    data: answer.data.unwrap_or_default(),
                     time_zone_data: answer.time_zone_data,
                     workers: answer.workers,
                     drained: answer.drained,

@@ -15,7 +15,9 @@ use quorus_node_base::{
     config::Config,
     trust::Trust,
 };
-use quorus_node_cluster::{backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner};
+use quorus_node_cluster::{
+    backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner, upkeep::Erasure,
+};
 use quorus_node_leader::{
     actors::{LeaderContext, PlanCache, Retention},
     dispatch::{Dispatcher, PermitPort},
@@ -93,6 +95,8 @@ pub struct ServiceContext {
     pub planner: Planner,
     /// The progress of the backups of the groups that this node leads.
     pub backups: backup::Progress,
+    /// Erases removed data from the disk of this node.
+    pub erasure: Erasure,
     /// Opens the archives of backups.
     pub storages: Storages,
     /// The storages from which this node may read the files of steps.

@@ -236,6 +236,7 @@ fn service_context(
         baselines: Baselines::default(),
         changes: Changes::default(),
         backups: backup::Progress::default(),
+        erasure: quorus_node_cluster::upkeep::Erasure::default(),
         starts: AtomicU32::new(clock.unique() as u32),
         storages: platform.storages.clone(),
         files: quorus_node_service::run_files::Readable::new(&config.files),

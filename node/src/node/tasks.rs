@@ -7,7 +7,7 @@ use quorus_node_api::{
     server::{Running, Server, health},
 };
 use quorus_node_base::{clock::bound::UntrustedClock, connection::Listen};
-use quorus_node_cluster::{backup, damaged_files::DamagedFiles, provided_keys::ProvidedKeys, restore};
+use quorus_node_cluster::{backup, damaged_files::DamagedFiles, provided_keys::ProvidedKeys, restore, upkeep::Upkeep};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
 use quorus_node_service::{ServiceContext, start_builtin_worker};
 use quorus_node_workers::gateway::follow_flow;
@@ -69,6 +69,7 @@ impl Node {
         follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), host.tasks(), stop);
         indicators::follow(system.clone(), clock.clone(), host.tasks(), stop);
         self.start_permits();
+        self.start_upkeep();
         let (storages, progress, clock_bound) = (context.storages.clone(), context.backups.clone(), context.clock_bound.clone());
         backup::start(
             backup::Parts {
@@ -95,6 +96,23 @@ impl Node {
         quorus_node_automation::start(context, config, leaders.clock_doubt.clone(), draining);
         start_builtin_worker(config, self.times.lease, context, stop);
         described
+    }
+
+    fn start_upkeep(&self) {
+        let context = &self.context;
+        let upkeep = Upkeep {
+            host: context.host.clone(),
+            disk: context.disk.clone(),
+            system: context.system.clone(),
+            clock: context.clock.clone(),
+            fitness: context.fitness.clone(),
+            liveness: context.liveness.clone(),
+            backups: context.backups.clone(),
+            erasure: context.erasure.clone(),
+            scrub_every: self.config.scrub_every,
+            stop: self.stop.clone(),
+        };
+        upkeep.start();
     }
 
     /// Asks for the permits of limits and reports them, once the clock is confirmed.

@@ -26,6 +26,8 @@ pub enum Restartable {
     BuiltinWorker,
     /// The renewal of the node's certificate.
     Certificates,
+    /// The read that a repair waits for, and reports of copies that keep failing.
+    CopyChecks,
     /// The gradual deletion of obsolete files.
     DatabaseTrash,
     /// Merges that free room on the disk.
@@ -86,6 +88,8 @@ pub enum Restartable {
     RecoveryRecord,
     /// The starts of scheduled runs.
     Schedules,
+    /// The search for damaged data, and `quorus cluster erase`.
+    Scrub,
     /// News that a run has got its concurrency key.
     SlotFeed,
     /// The log lines of steps.

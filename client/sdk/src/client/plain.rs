@@ -69,6 +69,10 @@ calls! {
         set_strict_rules(SetStrictRulesRequest, principal) -> SetStrictRulesResponse;
         /// Says in which regions leaders should be. Safe to repeat.
         set_leader_regions(SetLeaderRegionsRequest) -> SetLeaderRegionsResponse;
+        /// Lets all nodes erase removed data from their disks. Returns once they have begun. Safe to repeat.
+        start_erasure(StartErasureRequest, principal) -> StartErasureResponse;
+        /// Returns how far each node is with its last erasure.
+        get_erasure(GetErasureRequest) -> GetErasureResponse;
         /// Drains, removes or replaces a node, or takes that back. Returns once the change is recorded;
         /// [`Client::cluster_status`] shows its progress. Safe to repeat.
         change_node(ChangeNodeRequest, principal) -> ChangeNodeResponse;

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod bundle;
 mod compare;
+mod erase;
 pub(crate) mod moves;
 pub(crate) mod nodes;
 pub(crate) mod restore;
@@ -44,6 +45,15 @@ pub(crate) enum Command {
         /// Only these shards [default: all]
         #[arg(value_name = "SHARD")]
         shards: Vec<u32>,
+    },
+    /// Erase the data of removed runs from the databases of all nodes. Backups keep them
+    Erase {
+        /// The reason, for the audit log
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Start nothing, and wait for the result of the last erasure
+        #[arg(long, conflicts_with = "reason")]
+        attach: bool,
     },
     /// Activate the next format of stored data. This can't be undone: afterwards no node can run an older quorusd
     Finalize {
@@ -113,6 +123,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     match command {
         Command::Bundle { out } => bundle::run(&out, globals).await,
         Command::Compare { shards } => compare::run(shards, globals).await,
+        Command::Erase { reason, attach } => erase::run(&client, reason.unwrap_or_default(), attach, globals).await,
         Command::Rebalance { dry_run } => moves::rebalance(globals, dry_run).await,
         Command::Status => {
             let status = client.cluster_status().await?;

@@ -20,15 +20,26 @@ const STILL_AFTER: Duration = Duration::from_secs(60);
 /// Waits for `change`, at most as long as `--timeout` allows. Ctrl-C ends the wait, but not the
 /// change. `what` names the change, for example `the removal of node 2`.
 pub(crate) async fn until<T>(globals: &Globals, what: &str, change: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    until_shown_by(globals, what, "quorus cluster status", change).await
+}
+
+/// Like [`until`], for a change that another command shows.
+pub(crate) async fn until_shown_by<T>(
+    globals: &Globals,
+    what: &str,
+    command: &str,
+    change: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let hint = format!("see `{command}`");
     let timeout = globals.timeout.unwrap_or(Duration::MAX);
-    let change = async { change.await.map_err(|failure| failure.of_wait(what, "see `quorus cluster status`")) };
+    let change = async { change.await.map_err(|failure| failure.of_wait(what, hint.as_str())) };
     tokio::select! {
         ended = tokio::time::timeout(timeout, change) => ended.unwrap_or_else(|_| {
             let message = format!("{what} has not ended after {}", span(timeout));
-            Err(Failure::new(exit_code::TIMED_OUT, message).hint("see `quorus cluster status`"))
+            Err(Failure::new(exit_code::TIMED_OUT, message).hint(hint.as_str()))
         }),
         _ = tokio::signal::ctrl_c() => {
-            term::remark(globals, &format!("\ndetached; {what} continues. See `quorus cluster status`"));
+            term::remark(globals, &format!("\ndetached; {what} continues. See `{command}`"));
             Err(Failure::silent(INTERRUPTED))
         }
     }

@@ -20,7 +20,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::node_problems;
 use super::replica_comparison;
-use super::{node_change, shard_status};
+use super::{erasure, node_change, shard_status};
 use crate::{Api, flow::queue_service::switched};
 
 /// How long to wait for nodes that don't answer: they may have just been started.
@@ -73,7 +73,11 @@ impl ClusterService for Api {
                 disk_free_bytes: disk.and_then(|disk| disk.free_bytes),
                 disk_delay: disk.and_then(|disk| disk.delay.try_into().ok()),
                 unreachable_nodes: reach.missed_by(*node_id).into_iter().collect(),
-                problems: node_problems::of(*node_id, disk, &reach, &failing),
+                problems: [
+                    node_problems::of(*node_id, disk, &reach, &failing),
+                    node_problems::of_data(&context.planner.health(*node_id).data),
+                ]
+                .concat(),
             }
         });
         let nodes = nodes.collect();
@@ -112,6 +116,17 @@ impl ClusterService for Api {
     ) -> Result<Response<v1::CompareReplicasResponse>, Status> {
         let request_context = RequestContext::of(&request);
         replica_comparison::answer(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn start_erasure(&self, request: Request<v1::StartErasureRequest>) -> Result<Response<v1::StartErasureResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let nodes = erasure::start(&self.context, &request_context, request.into_inner()).await?;
+        Ok(Response::new(v1::StartErasureResponse { nodes }))
+    }
+
+    async fn get_erasure(&self, request: Request<v1::GetErasureRequest>) -> Result<Response<v1::GetErasureResponse>, Status> {
+        let nodes = erasure::progress(&self.context, &RequestContext::of(&request)).await?;
+        Ok(Response::new(v1::GetErasureResponse { nodes }))
     }
 
     async fn get_diagnostics(&self, request: Request<v1::GetDiagnosticsRequest>) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {

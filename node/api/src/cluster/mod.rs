@@ -3,6 +3,7 @@
 pub(crate) mod audit_service;
 pub(crate) mod backup_service;
 pub(crate) mod cluster_service;
+mod erasure;
 pub(crate) mod last_mark;
 pub(crate) mod node_change;
 mod node_problems;

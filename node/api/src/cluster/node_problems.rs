@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorus_node_cluster::{fitness::DiskCondition, reach::Reach};
+use quorus_proto::peer::{DataCondition, FailingCopy};
 use quorus_raft::Contact;
 use quorus_raft::NodeId;
 use quorus_tasks::failing_sentence;
@@ -19,6 +20,15 @@ pub(crate) fn of(node: NodeId, disk: Option<DiskCondition>, reach: &Reach, faili
         .chain(missed)
         .chain(failing_tasks.iter().map(|name| failing_sentence(name)))
         .collect()
+}
+
+/// The same for the data of a node. Damaged replicas of shards are in the status of these.
+pub(crate) fn of_data(data: &DataCondition) -> Vec<String> {
+    let copies = data.failing_copies.iter().map(|FailingCopy { group, node_id }| {
+        format!("its copy of group {group} to node {node_id} keeps failing; the logs of both nodes say why")
+    });
+    let own = "its replica of group 0 or its own rows are damaged; let the machine join as a new node, with an empty data folder";
+    copies.chain(data.own_data_damaged.then(|| own.to_owned())).collect()
 }
 
 /// The disk of a node that answers no probes, if it hangs. Reads that hang can take all threads but those of Raft.

@@ -168,6 +168,7 @@ impl NodeService for Prober {
             differing_groups: running.map(|running| differing_groups(&running.host)).unwrap_or_default(),
             unfit_shards: self.fitness.unfit().into_keys().collect(),
             damaged_shards: self.fitness.damaged(),
+            data: is_ours.then(|| self.fitness.data()),
             time_zone_data: zones::version().to_owned(),
             removed: is_ours && cluster.as_ref().is_some_and(|cluster| cluster.has_removed(request.node_id)),
             workers: running.map_or(0, |running| u32::try_from(running.gateway.view().len()).unwrap_or(u32::MAX)),

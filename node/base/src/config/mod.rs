@@ -106,6 +106,8 @@ pub struct Config {
     pub finalize_after: Duration,
     /// After how long the replicas of a node that does not answer are copied to other nodes.
     pub repair_after: Duration,
+    /// How often the node reads all of its data to find damage. Zero: never.
+    pub scrub_every: Duration,
     /// The folder for the histories of runs that are about to be removed. Without it, they are not
     /// written.
     pub export_dir: Option<PathBuf>,
@@ -321,6 +323,7 @@ impl Config {
             audit_uncompressed_mib: 128,
             finalize_after: Duration::from_secs(24 * 3600),
             repair_after: Duration::from_secs(600),
+            scrub_every: Duration::from_secs(7 * 86_400),
             export_dir: None,
             files: Vec::new(),
             attention_url: None,

@@ -176,6 +176,7 @@ impl Reader {
             audit_uncompressed_mib: self.integer("audit_uncompressed_mib"),
             finalize_after: self.value("finalize_after", |text| duration("finalize_after", text)),
             repair_after: self.value("repair_after", |text| duration("repair_after", text)),
+            scrub_every: self.value("scrub_every", |text| duration("scrub_every", text)),
             export_dir: self.folder("export_dir"),
             files: self.value("files", value::storages),
             attention_url: self.value("attention_url", value::url),

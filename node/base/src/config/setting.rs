@@ -306,6 +306,13 @@ pub static SETTINGS: &[Setting] = &[
         "After how long a node's replicas are copied to other nodes if it does not answer",
     ),
     setting(
+        "scrub_every",
+        "scrub-every",
+        Kind::Duration(0, 365 * DAY),
+        Some("7d"),
+        "How often the node reads all of its data in the background, to find damage; 0s: never",
+    ),
+    setting(
         "export_dir",
         "export-dir",
         Kind::Folder,

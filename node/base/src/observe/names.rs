@@ -22,6 +22,12 @@ pub const QUOTA_REFUSALS: &str = "quorus_quota_refusals_total";
 pub const RUNS_PURGED: &str = "quorus_runs_purged_total";
 /// Histories that could not be exported; their runs are kept for another try.
 pub const EXPORT_FAILURES: &str = "quorus_export_failures_total";
+/// Keys and values that the scrub has read.
+pub const SCRUB_BYTES: &str = "quorus_scrub_bytes_total";
+/// Reads of the scrub that have failed.
+pub const SCRUB_FAILURES: &str = "quorus_scrub_failures_total";
+/// When the last scrub has ended.
+pub const SCRUB_COMPLETED: &str = "quorus_scrub_completed_timestamp_seconds";
 /// Runs that need attention and items that failed for good; label `shard`.
 pub const DEAD_LETTERS: &str = "quorus_dead_letters";
 /// Age of the oldest dead letter; label `shard`.
@@ -168,6 +174,9 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(QUOTA_REFUSALS, Kind::Counter, "Starts refused by this node because the namespace has used up its quota of open runs"),
     row(RUNS_PURGED, Kind::Counter, "Ended runs removed, by retention or by request, on shards that this node leads"),
     row(EXPORT_FAILURES, Kind::Counter, "Histories that could not be written; their runs are kept and tried again"),
+    row(SCRUB_BYTES, Kind::Counter, "Keys and values that this node has read to find damage"),
+    row(SCRUB_FAILURES, Kind::Counter, "Reads that have failed while this node looked for damage"),
+    row(SCRUB_COMPLETED, Kind::Gauge, "When this node last finished reading all of its data, as Unix time; 0 if it never has"),
     row(DEAD_LETTERS, Kind::Gauge, "Runs that need attention and items that failed for good, by shard, on its leader; at most 10,000"),
     row(DEAD_LETTERS_OLDEST, Kind::Gauge, "Seconds since the oldest of them is one, by shard; 0 if there is none"),
     row(WORKFLOW_RESULTS, Kind::Counter, "Runs without a parent by their first end, by workflow and result: good or bad"),

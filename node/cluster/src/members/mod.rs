@@ -20,7 +20,7 @@
 //! [`settled`] says whether a node has all of its replicas.
 //!
 //! Invariant: a shard never has fewer voters than before a move, unless one of its replicas can't be
-//! read. An old replica leaves only when the new one has caught up.
+//! read and another one was read completely. Otherwise an old replica leaves only when the new one has caught up.
 
 pub mod join;
 mod keeper;

@@ -8,6 +8,7 @@ use std::{
 };
 
 use quorus_node_state::system::{ClusterInfo, Crowding, NodeState, PlacementInfo, crowding};
+use quorus_proto::peer::{DataCondition, FailingCopy};
 use quorus_raft::{GroupId, NodeId, ReplicaId};
 
 use super::splits;
@@ -19,12 +20,14 @@ const MANY_SILENT_FACTOR: u32 = 6;
 const COPY_GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// The health of a node, as the planner sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Health {
     /// For how long the node has not answered; `None` if it answers.
     pub silent_for: Option<Duration>,
     /// Shards whose replica on the node must be replaced.
     pub damaged_shards: Vec<GroupId>,
+    /// The replicas that the node has read completely, and the copies that it fails to send.
+    pub data: DataCondition,
     /// The boot id of the node's process; `None` if it does not answer.
     pub boot_id: Option<u128>,
 }
@@ -155,8 +158,15 @@ impl<'a> Plan<'a> {
                 None => Reason::Missing,
             };
             let waits_for = to.filter(|to| !self.answers(*to)).map(|to| format!("node {to}, which does not answer"));
+            let waits_for = waits_for.or_else(|| self.failing_copy(shard, to?));
             self.moves.push(Move { shard, epoch: placement.epoch, from, to, reason, begun: true, begins_in: None, waits_for });
         }
+    }
+
+    /// What a move waits for if its copy keeps failing.
+    fn failing_copy(&self, group: GroupId, node_id: NodeId) -> Option<String> {
+        let (sender, _) = self.health.iter().find(|(_, health)| health.data.failing_copies.contains(&FailingCopy { group, node_id }))?;
+        Some(format!("a copy from node {sender}, which keeps failing"))
     }
 
     /// Why a replica has to leave a node, and how long it may still stay there.
@@ -171,7 +181,7 @@ impl<'a> Plan<'a> {
         Some((Reason::Silent, self.repair_after.checked_sub(silent).filter(|rest| !rest.is_zero())))
     }
 
-    /// True if a node can read its replica of the shard. If none can, the fault is not in a single replica, and
+    /// True if a node knows of no damage in its replica of the shard. Otherwise the fault is not in a single replica, and
     /// a copy would have it, too.
     fn can_be_read(&self, shard: GroupId) -> bool {
         let reads = |node: NodeId| self.answers(node) && !self.health[&node].damaged_shards.contains(&shard);
@@ -213,10 +223,13 @@ impl<'a> Plan<'a> {
             // Without another node, a damaged replica is removed first, and its own node gets a new one. This
             // needs all other replicas, because the shard has one less meanwhile.
             let gives_up = to.is_none() && reason == Reason::Damaged && there == taken.len() && taken.len() > 2;
+            let is_verified = |node: &NodeId| self.health.get(node).is_some_and(|health| health.data.verified_groups.contains(&shard));
             let waits_for = if 2 * there <= taken.len() {
                 Some("a majority of the group's replicas".to_owned())
             } else if to.is_none() && !gives_up {
                 Some(self.missing_node(&taken))
+            } else if gives_up && !staying.iter().any(is_verified) {
+                Some("another node to read all of its replica, which needs version 0.5.0 or later".to_owned())
             } else {
                 None
             };

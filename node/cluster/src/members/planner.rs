@@ -55,10 +55,10 @@ impl Planner {
     pub fn health(&self, node: NodeId) -> Health {
         let Inner { me, boot_id, liveness, fitness, .. } = &*self.inner;
         if node == *me {
-            return Health { silent_for: None, damaged_shards: fitness.damaged(), boot_id: Some(*boot_id) };
+            return Health { silent_for: None, damaged_shards: fitness.damaged(), data: fitness.data(), boot_id: Some(*boot_id) };
         }
         match liveness.seen(node) {
-            Some(seen) => Health { silent_for: None, damaged_shards: seen.damaged_shards, boot_id: Some(seen.boot_id) },
+            Some(seen) => Health { silent_for: None, damaged_shards: seen.damaged_shards, data: seen.data, boot_id: Some(seen.boot_id) },
             None => {
                 let silent_for = liveness.silent_since(node).map_or(Duration::ZERO, |since| since.elapsed());
                 Health { silent_for: Some(silent_for), ..Health::default() }

@@ -116,7 +116,9 @@ fn a_damaged_replica_is_made_anew() {
     let unfit = |node| Health { damaged_shards: if node == 2 { vec![1] } else { Vec::new() }, ..Health::default() };
     let elsewhere = moves(&cluster(4, 1), unfit, RULES);
     assert_eq!((elsewhere[0].from.map(|(_, node)| node), elsewhere[0].to, elsewhere[0].reason), (Some(2), Some(4), Reason::Damaged));
-    let here = moves(&cluster(3, 1), unfit, RULES);
+    assert!(!moves(&cluster(3, 1), unfit, RULES)[0].is_due(), "nobody has read another replica");
+    let data = |node| DataCondition { verified_groups: if node == 3 { vec![1] } else { Vec::new() }, ..DataCondition::default() };
+    let here = moves(&cluster(3, 1), |node| Health { data: data(node), ..unfit(node) }, RULES);
     assert_eq!((here[0].from.map(|(_, node)| node), here[0].to, here[0].is_due()), (Some(2), None, true), "first it goes");
     let mut without = cluster(3, 1);
     carry_out(&mut without, &here[0]);
