@@ -210,6 +210,7 @@ impl Parts {
                 Ok(None) => return Some(Part::End(self.position.seal())),
                 Err(error) => {
                     tracing::error!(%error, "cannot read the state for a snapshot");
+                    self.progress.unreadable();
                     return None;
                 }
             },

@@ -27,6 +27,9 @@ use crate::{
 /// How long the view is kept after a transfer broke. Meanwhile RocksDB can't remove old data.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(300);
 
+/// A view with damaged rows is replaced after this time. With a new view, the transfer begins again.
+const DAMAGED_KEPT_FOR: Duration = Duration::from_secs(10);
+
 /// How long the log is kept for a replica that has just installed a snapshot. By then openraft knows
 /// that the replica continues after the snapshot.
 const CONTINUES_WITHIN: Duration = Duration::from_secs(30);
@@ -63,6 +66,7 @@ impl Position {
 pub(crate) struct Outgoing {
     /// Random and never 0. It tells the receiver to which snapshot its staged chunks belong.
     id: u64,
+    made: Instant,
     meta: SnapshotMeta,
     start: Position,
     /// The progress of the transfers that have begun and not ended yet.
@@ -81,7 +85,7 @@ struct Trail {
 impl Outgoing {
     pub(super) fn new(view: SnapshotView, outbox: Weak<Outbox>) -> Result<Arc<Self>, StoreError> {
         let (meta, start) = (view.meta()?, Position { before: Contents::default(), rest: view });
-        Ok(Arc::new(Self { id: runtime::random() | 1, meta, start, trails: Mutex::default(), outbox }))
+        Ok(Arc::new(Self { id: runtime::random() | 1, made: Instant::now(), meta, start, trails: Mutex::default(), outbox }))
     }
 
     pub(super) fn into_snapshot(self: Arc<Self>) -> Snapshot {
@@ -166,6 +170,16 @@ pub(crate) struct Progress {
 impl Progress {
     pub(crate) fn of(transfer: &Transfer) -> Self {
         Self { outgoing: Arc::clone(&transfer.outgoing), replica: transfer.replica }
+    }
+
+    /// Called when a chunk can't be read. The next attempt gets a new view, in which the damaged rows may be removed.
+    pub(crate) fn unreadable(&self) {
+        if let Some(outbox) = self.outgoing.outbox.upgrade() {
+            let mut current = outbox.current.lock();
+            if Weak::ptr_eq(&current.outgoing, &Arc::downgrade(&self.outgoing)) && self.outgoing.made.elapsed() >= DAMAGED_KEPT_FOR {
+                (current.outgoing, current.kept) = (Weak::new(), None);
+            }
+        }
     }
 
     /// Called when a chunk is sent. `position` is the place behind it.

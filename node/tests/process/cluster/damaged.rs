@@ -42,7 +42,7 @@ pub(super) async fn catch_up(cluster: &Cluster, node: u64) -> usize {
 
 /// Stops a node when no record is still to come that adds the runs of a shard to the search index. Such a record reads and
 /// writes their heads, and a new cluster has one for the runs of its first second.
-async fn stop_with_indexed_runs(cluster: &mut Cluster, node: u64, shard: u32) {
+pub(super) async fn stop_with_indexed_runs(cluster: &mut Cluster, node: u64, shard: u32) {
     assert!(cluster.stop(node));
     let disk = RocksDisk::open(cluster.data(node).join("db"), &RocksOptions::default()).unwrap();
     let lacking = quorus_node_state::store::ShardStore::new(std::sync::Arc::new(disk), shard).unindexed_runs(None, 1).unwrap();
@@ -299,7 +299,7 @@ async fn a_leader_whose_damaged_value_only_a_client_reads_hands_the_shard_over_a
 }
 
 /// Flips a bit wherever a file has this text. Returns whether it has.
-fn flip_in(file: &Path, text: &str) -> bool {
+pub(super) fn flip_in(file: &Path, text: &str) -> bool {
     let mut content = fs::read(file).unwrap();
     let places: Vec<usize> = (0..content.len()).filter(|at| content[*at..].starts_with(text.as_bytes())).collect();
     for at in &places {

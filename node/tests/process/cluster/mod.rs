@@ -18,3 +18,4 @@ mod outages;
 mod recover;
 mod reports;
 mod sick;
+mod upkeep;

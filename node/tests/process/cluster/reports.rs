@@ -12,7 +12,7 @@ use super::damaged::{catch_up, change_runs};
 use crate::harness::*;
 
 /// Returns the exit code of a command, and all that it has printed.
-fn command(cluster: &Cluster, arguments: &[&str]) -> (u8, String) {
+pub(super) fn command(cluster: &Cluster, arguments: &[&str]) -> (u8, String) {
     let mut command = quorus(cluster);
     command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());
     let ended = tokio::task::block_in_place(|| command.output()).unwrap();

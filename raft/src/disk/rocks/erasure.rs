@@ -196,3 +196,45 @@ fn limit_manifest(db: &DB, bytes: &CStr, growth_percent: &CStr) -> Result<(), Di
         Err(refusal)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{Disk as _, Durability, RocksOptions};
+
+    const GONE: &str = "qzj-7391-xkw";
+
+    fn files_with_it(disk: &RocksDisk) -> Vec<std::path::PathBuf> {
+        let paths = fs::read_dir(disk.db.path()).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| fs::read(path).is_ok_and(|content| String::from_utf8_lossy(&content).contains(GONE))).collect()
+    }
+
+    #[test]
+    fn no_file_has_a_deleted_key_or_value_even_after_an_interruption_and_with_an_old_view() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = RocksDisk::open(folder.path(), &RocksOptions::default()).unwrap();
+        let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+        for table in Table::ALL {
+            puts.put(table, "kept", vec![1; 2048]);
+            puts.put(table, GONE, GONE.repeat(200));
+            deletes.delete(table, GONE);
+        }
+        disk.write(puts, Durability::Flushed).unwrap();
+        let interrupted = disk.erase(&mut |_| Err("enough".to_owned()));
+        assert!(interrupted.unwrap_err().to_string().contains("enough"));
+        let mut view = Some(disk.view());
+        disk.write(deletes, Durability::Synced).unwrap();
+        let before = format!("{:?}", files_with_it(&disk));
+        assert!([".sst", ".blob", ".log", "MANIFEST"].iter().all(|kind| before.contains(kind)), "{before}");
+
+        let erased = disk.erase(&mut |activity| {
+            assert_eq!(view.take().is_some(), activity.starts_with("waits"), "{activity}");
+            Ok(())
+        });
+        erased.unwrap();
+        assert!(files_with_it(&disk).is_empty(), "{:?}", files_with_it(&disk));
+        drop(disk);
+        let disk = RocksDisk::open(folder.path(), &RocksOptions::default()).unwrap();
+        assert!(Table::ALL.into_iter().all(|table| disk.get(table, b"kept").unwrap().unwrap() == vec![1_u8; 2048]));
+    }
+}

@@ -1,0 +1,226 @@
+//! Tests of the scrub, of repairs and removals with damaged values, and of the erasure.
+
+use std::{fs, path::PathBuf};
+
+use quorus_client::{Client, exit_code};
+use quorus_proto::v1;
+use sha2::{Digest, Sha256};
+
+use super::{
+    damaged::{catch_up, flip_in, stop_with_indexed_runs},
+    reports::command,
+};
+use crate::harness::*;
+
+const ONE_SHARD: [(&str, &str); 1] = [("QUORUS_SHARDS", "1")];
+
+/// A text that is not compressed in files. It begins with [`mark`].
+fn text(name: &str, bytes: usize) -> String {
+    (0..bytes / 64).map(|part| format!("{:x}", Sha256::digest(format!("{name} {part}")))).collect()
+}
+
+fn mark(name: &str) -> String {
+    text(name, 64)[..12].to_owned()
+}
+
+/// A workflow with so many events that a removal scans the history.
+fn workflow(name: &str, value: &str) -> String {
+    let steps: String = (0..20).map(|step| format!(", {{id: s{step}, set: 1}}")).collect();
+    format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec: {{steps: [{{id: a, set: '{value}'}}{steps}]}}\n")
+}
+
+async fn ended_run(client: &Client, run_id: &str, bytes: usize) {
+    let min_revision = apply(client, &workflow("w", "1")).await;
+    let input = Some(v1::Payload { data: format!("\"{}\"", text(run_id, bytes)).into(), encoding: String::new() });
+    let labels = [("person".to_owned(), mark(&format!("label of {run_id}")))].into();
+    let request = v1::StartRunRequest { workflow: "w".into(), run_id: run_id.into(), input, labels, min_revision, ..Default::default() };
+    client.start_and_wait(request).await.unwrap();
+}
+
+fn files_with(cluster: &Cluster, node: u64, name: &str) -> Vec<PathBuf> {
+    let (files, mark) = (fs::read_dir(cluster.data(node).join("db")).unwrap().map(|entry| entry.unwrap().path()), mark(name));
+    files.filter(|file| fs::read(file).is_ok_and(|content| String::from_utf8_lossy(&content).contains(&mark))).collect()
+}
+
+fn damage_value(cluster: &Cluster, node: u64, name: &str) {
+    let blobs = files_with(cluster, node, name).into_iter().filter(|file| file.extension().is_some_and(|end| end == "blob"));
+    assert_ne!(blobs.filter(|file| flip_in(file, &mark(name))).count(), 0, "{name}");
+}
+
+fn succeeds(cluster: &Cluster, arguments: &[&str]) -> String {
+    let (code, printed) = command(cluster, arguments);
+    assert_eq!(code, 0, "{printed}");
+    printed
+}
+
+async fn metric(cluster: &Cluster, name: &str) -> f64 {
+    cluster.metrics(1).await.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0.0)
+}
+
+async fn restart(cluster: &mut Cluster, node: u64) {
+    assert!(cluster.stop(node));
+    cluster.restart(node);
+    cluster.ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_removes_damaged_runs_and_erases_them_after_a_restart() {
+    let mut cluster = Cluster::start_with(1, &ONE_SHARD).await;
+    let client = cluster.client();
+    for run in ["purged", "expired"] {
+        ended_run(&client, run, 2048).await;
+    }
+    assert!(cluster.stop(1));
+    ["purged", "expired"].into_iter().for_each(|run| damage_value(&cluster, 1, run));
+    cluster.restart(1);
+    cluster.ready().await;
+    let (code, printed) = command(&cluster, &["cluster", "erase"]);
+    assert!(code == exit_code::ERROR && printed.contains("it has damaged data"), "{printed}");
+    succeeds(&cluster, &["runs", "purge", "--yes", "--filter", "id=purged"]);
+    ended_run(&client, "later", 64).await;
+
+    cluster.set("QUORUS_RETENTION", "1s");
+    restart(&mut cluster, 1).await;
+    // The node stops by itself once no row needs the damaged file.
+    let log = cluster.gave_up(1).await;
+    assert!(log.contains("its rows are not needed any more"), "{log}");
+    cluster.restart(1);
+    cluster.ready().await;
+    succeeds(&cluster, &["cluster", "erase"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scrub_finds_a_value_that_nobody_reads_and_damage_in_group_0() {
+    let mut cluster = Cluster::start_with(3, &ONE_SHARD).await;
+    let client = cluster.client_of(2);
+    // No node reads an older version of a workflow.
+    apply(&client, &workflow("large", &text("definition", 4096))).await;
+    apply(&client, &workflow("large", "1")).await;
+    ended_run(&client, "r", 2048).await;
+    catch_up(&cluster, 1).await;
+    stop_with_indexed_runs(&mut cluster, 1, 1).await;
+    ["r", "definition"].into_iter().for_each(|name| damage_value(&cluster, 1, name));
+    cluster.set("QUORUS_SCRUB_EVERY", "1s");
+    cluster.restart(1);
+    eventually("the status has both findings", || async {
+        let status = client.cluster_status().await.ok()?;
+        (status.shards[1].unfit_nodes == [1] && status.nodes[0].problems.concat().contains("replica of group 0")).then_some(())
+    })
+    .await;
+    assert!(metric(&cluster, "quorus_scrub_failures_total").await >= 2.0);
+    eventually("the replica is replaced", || async {
+        client.cluster_status().await.ok().filter(|status| status.moves.is_empty() && status.shards[1].replica_nodes == [2, 3, 1])
+    })
+    .await;
+    get(&cluster.client_of(1), "r").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_goes_on_where_its_node_was_killed() {
+    const BYTES: &str = "quorus_scrub_bytes_total";
+    const COMPLETED: &str = "quorus_scrub_completed_timestamp_seconds";
+    let mut cluster = Cluster::start_with(1, &[ONE_SHARD[0], ("QUORUS_SCRUB_EVERY", "0s")]).await;
+    for run in 0..12 {
+        ended_run(&cluster.client(), &format!("r{run}"), 1 << 20).await;
+    }
+    assert!(metric(&cluster, BYTES).await < 1.0, "the scrub is off");
+    cluster.set("QUORUS_SCRUB_EVERY", "7d");
+    restart(&mut cluster, 1).await;
+    eventually("half is read", || async { (metric(&cluster, BYTES).await > 12e6).then_some(()) }).await;
+    cluster.kill(1);
+    cluster.restart(1);
+    cluster.ready().await;
+    eventually("the scrub ends", || async { (metric(&cluster, COMPLETED).await > 0.0).then_some(()) }).await;
+    // The log and the state have 12 MiB each.
+    assert!(metric(&cluster, BYTES).await < 22e6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_replica_is_deleted_while_none_can_be_copied_and_a_failing_copy_is_shown() {
+    let mut cluster = Cluster::start_with(3, &ONE_SHARD).await;
+    let client = cluster.client();
+    for node in 1..=3 {
+        ended_run(&client, &format!("r{node}"), 2048).await;
+    }
+    // Without the log, a new replica needs a snapshot.
+    succeeds(&cluster, &["cluster", "erase"]);
+    for node in [3, 2, 1] {
+        assert!(cluster.stop(node));
+        damage_value(&cluster, node, &format!("r{node}"));
+    }
+    cluster.restart(2);
+    cluster.restart(3);
+    // Only this node looks for damage by itself.
+    cluster.set("QUORUS_SCRUB_EVERY", "1s");
+    cluster.restart(1);
+    cluster.ready().await;
+    for (what, moves) in [("the other nodes find their damage", 1), ("the repair is given up", 0)] {
+        eventually(what, || async {
+            let status = client.cluster_status().await.ok()?;
+            assert!(status.shards[1].replica_nodes == [1, 2, 3] && status.moves.iter().all(|planned| !planned.begun), "{status:?}");
+            (status.shards[1].unfit_nodes.len() == 3 && status.moves.len() <= moves).then_some(())
+        })
+        .await;
+    }
+
+    cluster.join(4).await;
+    let removal = v1::ChangeNodeRequest { node_id: 3, change: v1::NodeChange::Remove.into(), ..Default::default() };
+    eventually("node 3 is to leave", || async { client.change_node(removal.clone()).await.ok() }).await;
+    eventually("the status shows the failing copy", || async {
+        let status = client.cluster_status().await.ok()?;
+        let is_told = status.nodes.iter().any(|node| node.problems.concat().contains("to node 4 keeps failing"));
+        (is_told && status.moves.first()?.waits_for.contains("keeps failing")).then_some(())
+    })
+    .await;
+
+    // Without the damaged runs, the copy succeeds.
+    succeeds(&cluster, &["runs", "purge", "--yes", "--filter", "id=r*"]);
+    eventually("node 4 has a replica", || async {
+        client.cluster_status().await.ok().filter(|status| !status.shards[1].replica_nodes.contains(&3))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn purged_values_are_erased_from_all_files_and_a_missing_node_is_named() {
+    let (mut cluster, backup) = (Cluster::start_with(3, &ONE_SHARD).await, tempfile::tempdir().unwrap());
+    let client = cluster.client();
+    for (run, bytes) in [("gone-small", 320), ("gone-large", 3200), ("stays", 3200)] {
+        ended_run(&client, run, bytes).await;
+    }
+    // The values of node 1 are in tables and blob files, and those of the others in the write-ahead log.
+    catch_up(&cluster, 1).await;
+    restart(&mut cluster, 1).await;
+    catch_up(&cluster, 3).await;
+    assert!(cluster.stop(3));
+    succeeds(&cluster, &["runs", "purge", "--yes", "--filter", "id=gone-*"]);
+    let gone = ["gone-small", "gone-large", "label of gone-small"];
+    let left = |cluster: &Cluster, node| gone.map(|name| files_with(cluster, node, name));
+    assert!((1..=3).flat_map(|node| left(&cluster, node)).all(|files| !files.is_empty()));
+
+    let (code, printed) = command(&cluster, &["cluster", "erase", "--reason", "a leaked password"]);
+    assert_eq!(code, exit_code::UNAVAILABLE, "{printed}");
+    for part in ["node 1 has erased", "node 2 has erased", "may still be on node 3", "does not cover:\n- backups"] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+    assert_eq!([left(&cluster, 1), left(&cluster, 2)].concat().concat(), Vec::<PathBuf>::new());
+
+    cluster.restart(3);
+    cluster.ready().await;
+    assert_eq!(command(&cluster, &["cluster", "erase", "--attach"]).0, exit_code::ERROR);
+    let to = format!("file://{}", backup.path().display());
+    client.start_backup(v1::StartBackupRequest { to, ..Default::default() }).await.unwrap();
+    eventually("the backup has begun", || async { client.backup_status().await.ok()?.restorable_until }).await;
+    ended_run(&client, "latest", 64).await;
+    succeeds(&cluster, &["cluster", "erase"]);
+    assert_eq!(left(&cluster, 3).concat(), Vec::<PathBuf>::new());
+    assert!((1..=3).all(|node| !cluster.log(node).contains("purged before they were archived")));
+    let audit = succeeds(&cluster, &["audit", "list", "-o", "json"]);
+    assert!(audit.contains("StartErasure") && audit.contains("a leaked password"), "{audit}");
+
+    (1..=3).for_each(|node| cluster.kill(node));
+    (1..=3).for_each(|node| cluster.restart(node));
+    cluster.ready().await;
+    assert_eq!(get(&client, "stays").await.input.unwrap().data, format!("\"{}\"", text("stays", 3200)));
+    ended_run(&client, "after", 64).await;
+}
