@@ -14,7 +14,7 @@ use quorus_node_base::config::{Config, Raft};
 
 use super::{
     features::{
-        Feature, Features, admin, backup, formats,
+        Feature, Features, admin, backup, erasures, formats,
         members::Members,
         operator,
         regions::{self, Regions},
@@ -199,6 +199,7 @@ impl Scene {
             limits,
             finalize_after,
             repair_after,
+            scrub_every: if erasures::is_active(self) { erasures::EVERY } else { Duration::ZERO },
             advertise: net::address(node),
             peers: (1..=self.nodes).map(|node| (node, net::address(node))).collect(),
             labels: self.region_of(&net::host(node)).map(|region| (regions::LABEL.to_owned(), region)).into_iter().collect(),

@@ -13,7 +13,7 @@
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
 //! - `once`: the feature in which tasks of the load have `on_crash: fail`, and the check that none begins twice.
-//! - `early-purges`, without a module: logs are purged after each flush of the state, as under a heavy load.
+//! - `early-purges`: logs are purged after each flush of the state, as under a heavy load, and by `erasures`.
 //! - `restarts`: the feature in which background tasks end during the faults.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //!
@@ -24,6 +24,7 @@ pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod changes;
+pub(crate) mod erasures;
 pub(crate) mod formats;
 pub(crate) mod functions;
 pub(crate) mod members;

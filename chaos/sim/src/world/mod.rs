@@ -48,6 +48,7 @@ use super::{
     scene::{self, Scene},
     story::Story,
 };
+use crate::features::erasures;
 use crate::features::functions::{self, Witness};
 use crate::features::sets::{self, Syncers};
 use crate::features::triggers::{self, Counter};
@@ -154,6 +155,10 @@ impl World {
         if scene.features.has(Feature::Sick) {
             let (given, asked, told) = (patient.clone(), scene.clone(), story.clone());
             simulation.host(sickness::HOST, move || sickness::run(given.clone(), asked.clone(), told.clone()));
+        }
+        if erasures::is_active(&scene) {
+            let (asked, told) = (scene.clone(), story.clone());
+            simulation.host(erasures::HOST, move || erasures::run(asked.clone(), told.clone()));
         }
         let syncers = Syncers::default();
         if scene.features.has(Feature::Sets) {
