@@ -350,6 +350,20 @@ async fn a_command_may_clean_up_within_the_grace() {
 }
 
 #[tokio::test]
+async fn a_program_may_clean_up_after_its_shell_has_ended() {
+    let program = r#"trap "sleep 2; echo cleaned >&3; exit 1" TERM; echo ready >&3; while :; do sleep 0.1; done"#;
+    let (_, rest) = cancelled(&format!("exec 3> $PIPE; sh -c '{program}' >/dev/null 2>&1; true"), 3_600_000).await;
+    assert_eq!(rest, "cleaned\n");
+}
+
+#[tokio::test]
+async fn a_command_that_closes_its_output_gets_no_second_signal() {
+    let clean_up = "trap - TERM; exec >&- 2>&-; sleep 1; echo cleaned >&3; exit 1";
+    let (_, rest) = cancelled(&format!("trap '{clean_up}' TERM; exec 3> $PIPE; echo ready >&3; while :; do sleep 0.1; done"), 60_000).await;
+    assert_eq!(rest, "cleaned\n");
+}
+
+#[tokio::test]
 async fn a_command_that_ignores_the_request_is_killed_after_the_grace() {
     let (result, _) = cancelled("trap '' TERM; exec 3> $PIPE; echo ready >&3; sleep 1000; true", 50).await;
     assert!(matches!(result, task_outcome::Result::Cancelled(_)), "{result:?}");

@@ -16,7 +16,8 @@ spec:
       approve_within: {type: string, default: 24h, description: how long the approval may take}
   steps:
     - id: plan
-      task: {type: exec}
+      # After SIGTERM, Terraform still has to write its state and release the lock.
+      task: {type: exec, cancel_grace: 5m}
       read_only: true
       with:
         stop_on_error: true
@@ -46,7 +47,7 @@ spec:
       timeout: "${input.approve_within}"
     - id: apply
       needs: [{step: approve, accept: [succeeded]}]
-      task: {type: exec, on_crash: fail}
+      task: {type: exec, on_crash: fail, cancel_grace: 5m}
       # A plan that was applied in part is stale, so another attempt would only hide the first error.
       retry: {max_attempts: 1}
       with:

@@ -7,7 +7,7 @@ spec:
   defaults: {on_crash: retry}
   steps:
     - id: pay
-      task: {type: exec, on_crash: fail}
+      task: {type: exec, on_crash: fail, cancel_grace: 1s}
       with: {command: 'test -n "$LATER" || exec sleep 600'}
       continue_on_error: true
   output: "${steps.pay.error.type}"

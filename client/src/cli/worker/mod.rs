@@ -30,7 +30,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 /// Default of `--shutdown-grace`.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
-/// The default in a pod. Kubernetes kills it after 30 s, and a worker needs up to 10 s to give its tasks back.
+/// The default in a pod. Kubernetes kills it after 30 s, and commands have 10 s to stop by default.
 const SHUTDOWN_GRACE_IN_POD: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Subcommand)]
@@ -93,7 +93,7 @@ pub(crate) struct Common {
     /// usage; may be repeated for other units
     #[arg(long, value_name = "UNIT=AMOUNT/TIME")]
     price: Vec<Price>,
-    /// How long running tasks may take to end when the worker is stopped; it gives the others back within 10s more [default: 30s;
+    /// How long running tasks may take to end when the worker is stopped; it then stops the others and gives them back [default: 30s;
     /// in Kubernetes: 20s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     shutdown_grace: Option<Duration>,

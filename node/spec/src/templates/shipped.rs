@@ -44,6 +44,7 @@ pub(super) fn remove_later_fields(copy: &mut TemplateSpec) {
     for step in &mut copy.steps {
         if let Some(Kind::Task(task)) = &mut step.kind {
             task.on_crash = 0;
+            task.cancel_grace = None;
         }
     }
 }
@@ -54,6 +55,7 @@ pub(super) fn add_later_fields(copy: &mut TemplateSpec) {
     for step in &mut copy.steps {
         let original = shipped.steps.iter().find(|original| original.id == step.id).and_then(|original| original.kind.as_ref());
         let (Some(Kind::Task(task)), Some(Kind::Task(original))) = (&mut step.kind, original) else { continue };
+        task.cancel_grace = task.cancel_grace.or(original.cancel_grace);
         if task.on_crash == 0 {
             task.on_crash = original.on_crash;
         }

@@ -162,6 +162,10 @@ impl Copier<'_> {
                 task.slots = default.slots;
                 fields.push("task.slots".to_owned());
             }
+            if task.cancel_grace.is_none() && default.cancel_grace.is_some() {
+                task.cancel_grace = default.cancel_grace;
+                fields.push("task.cancel_grace".to_owned());
+            }
             if task.children.is_empty() && !default.children.is_empty() {
                 task.children.clone_from(&default.children);
                 fields.push("task.children".to_owned());

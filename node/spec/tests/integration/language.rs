@@ -220,6 +220,8 @@ fn mistakes_of_each_kind() {
     only("expression-not-allowed", "{steps: [{id: a, task: {type: t, queue: «'${input.q}'»}}]}");
     only("invalid-slots", "{steps: [{id: a, task: {type: t, slots: «0»}}]}");
     only("invalid-slots", "{steps: [{id: a, task: {type: t, slots: «1001»}}]}");
+    only("invalid-grace", "{steps: [{id: a, task: {type: t, cancel_grace: «61m»}}]}");
+    only("invalid-grace", "{defaults: {task: {cancel_grace: «61m»}}, steps: [{id: a, task: {type: t}}]}");
     only("expression-not-allowed", "{steps: [{id: a, task: {type: t, selectors: {zone: «'${input.z}'»}}}]}");
     only("queue-and-pools", "{steps: [{id: a, task: {type: t, queue: q, «pools»: [{queue: p}]}}]}");
     only("run-on-without-needs", "{steps: [{id: a, run_on: «failure», set: 1}]}");

@@ -30,7 +30,7 @@ use crate::{
 const PARENT: &str = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: parent}\nspec:\n  steps:\n    - {id: a, workflow: {name: chain}}\n    - {id: b, workflow: {name: chain}, needs: [a]}\n";
 
 /// Waits until everything that was done until now can be restored. Returns a time at which it was done.
-async fn archived(client: &Client) -> String {
+pub(super) async fn archived(client: &Client) -> String {
     let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()).unwrap();
     eventually("the last runs can be restored", || async {
         let until = client.backup_status().await.ok()?.restorable_until?;

@@ -1,13 +1,15 @@
 //! Tests `quorus/terraform` with OpenTofu and the resource `terraform_data`, which needs no provider.
 
-use std::fs;
+use std::{fs, sync::Arc, time::Duration};
 
+use axum::{Router, http::Method};
+use parking_lot::Mutex;
 use quorus_proto::v1::{RunStatus, StepStatus};
 use serde_json::{Value, json};
 
 use super::{ODD, PASSWORD, SECRET, Site, with};
 use crate::{
-    examples::scenarios::output_of,
+    examples::{git_sync::serve, scenarios::output_of},
     harness::{eventually, runs},
 };
 
@@ -67,4 +69,34 @@ async fn terraform_applies_only_the_plan_that_was_approved() {
     assert_eq!(site.output("terraform", &call(ODD)).await, json!({"changed": false, "summary": ""}));
     site.fails("terraform", &with(&call(""), &json!({"variables": {}})), "No value for required variable").await;
     site.fails("terraform", &with(&call(""), &json!({"program": "true"})), "tofu").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs opentofu"]
+async fn a_cancelled_terraform_writes_its_state_and_releases_the_lock() {
+    let site = Site::start(&[("TF_CLI_CONFIG_FILE", "/dev/null"), ("CHECKPOINT_DISABLE", "1"), ("QUORUS_CANCEL_GRACE", "1s")]).await;
+    let calls = Arc::<Mutex<Vec<String>>>::default();
+    let seen = calls.clone();
+    let slow_backend = move |method: Method, _body: String| async move {
+        if method == Method::POST {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+        seen.lock().push(method.to_string());
+    };
+    let (url, folder) = (serve(Router::new().fallback(slow_backend)).await, site.path("slow"));
+    let configuration = json!({
+        "terraform": {"backend": {"http": {"address": url, "lock_address": url, "unlock_address": url}}},
+        "resource": {"terraform_data": {"slow": {"provisioner": {"local-exec": {"command": "touch begun; sleep 600"}}}}},
+    });
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("main.tf.json"), configuration.to_string()).unwrap();
+    let id = site.begin("terraform", &json!({"program": "tofu", "folder": folder, "approvers": ["operator"]}), &[]);
+    runs::until_step(&site.cluster.client(), &id, "it-approve", StepStatus::Awaiting).await;
+    site.cli(&["runs", "approve", &id, "--as", "bob", "--role", "operator", "--reason", "read it"]);
+    eventually("the plan is being applied", || async { folder.join("begun").exists().then_some(()) }).await;
+    calls.lock().clear();
+    site.cli(&["runs", "cancel", &id]);
+    site.ends(&id, RunStatus::Cancelled).await;
+    let calls = calls.lock().join(" ");
+    assert!(calls.ends_with("POST UNLOCK"), "{calls}");
 }

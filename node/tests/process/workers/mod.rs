@@ -10,4 +10,5 @@ pub mod once;
 mod pools;
 mod slots;
 mod slow_storage;
+mod stopping;
 mod task_types;

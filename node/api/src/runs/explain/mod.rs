@@ -375,7 +375,7 @@ fn inside(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Strin
 /// The earliest deadline of a step: when it continues or fails at the latest.
 fn until(state: &StepState) -> Option<Timestamp> {
     let attempt = state.lease.as_ref().and_then(|lease| lease.attempt_deadline);
-    state.due.into_iter().chain(state.schedule_deadline).chain(state.cancel_deadline).chain(attempt).chain(state.step_deadline).min()
+    state.due.into_iter().chain(state.schedule_deadline).chain(state.stop_deadline().or(attempt)).chain(state.step_deadline).min()
 }
 
 fn with_reason(text: String, reason: &str) -> String {

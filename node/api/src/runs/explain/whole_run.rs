@@ -58,6 +58,12 @@ pub(super) fn reasons(
         }
         reasons.extend(of_run(context, run, &name)?);
     }
+    if plan.cleans_up || run.info.parent.is_some() {
+        let part =
+            context.dispatcher.still_executed(&context.store(shard), run.info.uid, &run.head).map_err(|error| errors::internal(&error))?;
+        let waits = if run.info.parent.is_some() { "its parent waits" } else { "nothing can be undone" };
+        reasons.extend(part.map(|part| Reason::other(format!("{waits} until {part}"))));
+    }
     if matches!(run.head.status, RunStatus::Failed | RunStatus::NeedsAttention) && !run.info.dry_run {
         let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
         reasons.extend(latest.and_then(|latest| newer_version(summary, latest.version)));

@@ -67,7 +67,7 @@ impl Compiler<'_> {
 
     fn check_task(&mut self, path: &str, task: &TaskDefinition) {
         if task.cancel_grace.is_some_and(|grace| grace.0 > CANCEL_GRACE_MAX.0) {
-            self.error(format!("{path}.cancel_grace"), "invalid-duration", format!("`cancel_grace` is at most {CANCEL_GRACE_MAX}"), "");
+            self.error(format!("{path}.cancel_grace"), "invalid-grace", format!("`cancel_grace` is at most {CANCEL_GRACE_MAX}"), "");
         }
         if task.task_type.is_empty() {
             self.error(format!("{path}.type"), "missing-task-type", "a task needs the type of function that executes it", "");
