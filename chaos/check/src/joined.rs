@@ -167,6 +167,18 @@ impl<'e> Joined<'e> {
         self.windows.iter().filter(concerns).any(|window| window.from_us <= to_us && from_us <= window.to_us)
     }
 
+    /// True if the worker misbehaves on purpose, or was frozen around this execution. One that is only cut off must stop by
+    /// its own clock.
+    pub(super) fn cannot_stop(&self, work: &Execution<'_>) -> bool {
+        let name = work.worker.split_once('/').map_or(work.worker, |(name, _)| name);
+        let mut pauses = self
+            .windows
+            .iter()
+            .filter(|window| window.fault.kind == "worker-pause" && window.fault.targets.iter().any(|target| target == name));
+        name.starts_with(crate::record::MISBEHAVING_PREFIX)
+            || pauses.any(|pause| pause.from_us <= work.last_deed_us() && work.begun_us() - self.clock.slack_us <= pause.to_us)
+    }
+
     /// Up to four faults that were in force between the two times, with their begin and their end.
     pub(super) fn faults_between(&self, from_us: i64, to_us: i64) -> Vec<Testimony> {
         let within = self.windows.iter().filter(|window| window.from_us <= to_us && from_us <= window.to_us);

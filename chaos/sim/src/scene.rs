@@ -133,7 +133,7 @@ impl Scene {
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
-        if [Feature::Secure, Feature::Splits, Feature::Triggers, Feature::Functions, Feature::Once]
+        if [Feature::Secure, Feature::Splits, Feature::Triggers, Feature::Functions, Feature::Once, Feature::Stops]
             .into_iter()
             .any(|feature| scene.features.has(feature))
         {

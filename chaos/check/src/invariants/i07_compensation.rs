@@ -10,6 +10,8 @@
 //!   the items of one `for_each`;
 //! - the ledger shows the same: a compensation begins after the previous one of its scope has
 //!   ended;
+//! - no attempt that had ended when a compensation was granted, in its run or in a child run that had
+//!   ended, writes in the ledger after that compensation began. Exception: its worker was frozen;
 //! - when a scope reports that it is compensated, when it is tried again, and when the run ends as
 //!   failed or cancelled: no step that must be compensated is left;
 //! - each step is compensated once, and a run with a compensated step in its own scope never ends
@@ -35,6 +37,7 @@ pub(crate) const INVARIANT: Invariant = Invariant { id: "I7", title: "compensati
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values() {
+        stopped_first(joined, run, findings);
         let Some(plan) = run.plan.as_deref().filter(|plan| plan.shape.steps.iter().any(|step| step.compensated)) else { continue };
         let mut undoing = Undoing {
             joined,
@@ -50,6 +53,35 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             undoing.follow(event, findings);
         }
         in_the_ledger(joined, run, findings);
+    }
+}
+
+fn stopped_first(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings) {
+    for granted in run.of_type(EventType::StepLeased).filter(|event| path::undoes(&event.step).is_some()) {
+        let Some(undo) = joined.executions(run.uid(), &granted.step).iter().find(|undo| undo.token == granted.token) else { continue };
+        let is_earlier = |event: &&HistoryEvent| event.sequence < granted.sequence;
+        let has_ended = |asked: &&HistoryEvent| {
+            run.of_type(EventType::ChildEnded).filter(is_earlier).any(|end| end.step == asked.step && end.sequence > asked.sequence)
+        };
+        let children =
+            run.of_type(EventType::ChildRequested).filter(has_ended).filter_map(|asked| joined.uids.get(asked.child_run_id.as_str()));
+        // A child run may be repaired after its end.
+        let children = children.flatten().filter_map(|uid| joined.runs.get(uid));
+        let children = children.filter_map(|child| Some((child, child.of_type(EventType::RunEnded).next()?.sequence)));
+        for (owner, before) in children.chain([(run, granted.sequence)]) {
+            for ended in
+                owner.of_type(EventType::AttemptEnded).filter(|ended| ended.sequence < before && path::undoes(&ended.step).is_none())
+            {
+                for work in joined.executions(owner.uid(), &ended.step).iter().filter(|work| work.attempt == ended.attempt) {
+                    findings.expect(work.last_deed_us() <= undo.begun_us() || joined.cannot_stop(work), || {
+                        Counterexample::new(run.name(), format!("this compensation began while {} was still executed", ended.step))
+                            .step(&granted.step)
+                            .with(work.testimony().chain(undo.testimony()))
+                            .with([joined.clock.event(ended), joined.clock.event(granted)])
+                    });
+                }
+            }
+        }
     }
 }
 
@@ -393,6 +425,16 @@ mod tests {
         assert_only(&with(true, false), &[]);
         assert_only(&with(false, false), &["I7"]);
         assert_only(&with(true, true), &["I7"]);
+    }
+
+    #[test]
+    fn an_effect_after_the_begin_of_a_compensation_is_found() {
+        let mut evidence = undoing(&["b", "a"]);
+        let line = |step: &str| evidence.ledger.iter().find(|line| line.step == step).unwrap().clone();
+        let late =
+            quorus_sdk::LedgerEntry { event: quorus_sdk::LedgerEvent::Effect, mono_us: line("b:compensate").mono_us + 1, ..line("c") };
+        evidence.ledger.push(late);
+        assert_only(&evidence, &["I7"]);
     }
 
     #[test]

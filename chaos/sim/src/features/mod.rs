@@ -13,6 +13,7 @@
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
 //! - `once`: the feature in which tasks of the load have `on_crash: fail`, and the check that none begins twice.
+//! - `stops`: the feature in which attempts of the load are ended from outside, are slow to stop, and are undone.
 //! - `early-purges`: logs are purged after each flush of the state, as under a heavy load, and by `erasures`.
 //! - `restarts`: the feature in which background tasks end during the faults.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
@@ -38,6 +39,7 @@ pub(crate) mod sets;
 pub(crate) mod settled;
 pub(crate) mod sickness;
 pub(crate) mod splits;
+pub(crate) mod stops;
 pub(crate) mod storage;
 pub(crate) mod triggers;
 
@@ -74,11 +76,13 @@ pub(super) enum Feature {
     Restarts,
     /// Tasks of the load have `on_crash: fail`.
     Once,
+    /// Attempts of the load are ended from outside, are slow to stop, and are undone.
+    Stops,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 13] = [
+const ALL: [(Feature, &str, u64, u64); 14] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -105,6 +109,8 @@ const ALL: [(Feature, &str, u64, u64); 13] = [
     (Feature::Restarts, "restarts", 41, 24),
     // Seeds 32, 69, 106 and so on.
     (Feature::Once, "once", 37, 32),
+    // Seeds 29, 76, 123 and so on.
+    (Feature::Stops, "stops", 47, 29),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

@@ -25,7 +25,7 @@ use tonic::Code;
 
 use super::site;
 use crate::{
-    features::{admin, once, secure},
+    features::{admin, once, secure, stops},
     scene::{self, Scene},
     story::{self, Story},
 };
@@ -187,7 +187,8 @@ async fn work(context: TaskContext, worker: String, story: Story) -> Result<Valu
         let slice = left.min(SLICE_MS);
         tokio::select! {
             biased;
-            _ = context.cancelled() => return Err(TaskError::Cancelled { nothing_done: false }),
+            _ = context.cancelled(), if input.get("stubborn").is_none() => return Err(TaskError::Cancelled { nothing_done: false }),
+            () = context.grace_over() => return Err(TaskError::Cancelled { nothing_done: false }),
             () = tokio::time::sleep(Duration::from_millis(slice)) => {}
         }
         left -= slice;
@@ -231,6 +232,7 @@ struct Person {
     client: Client,
     retried: Arc<AtomicBool>,
     dice: Rng,
+    workflows: Vec<(&'static str, &'static str)>,
     runs: Vec<String>,
     signals: VecDeque<(Duration, String)>,
     cancels: VecDeque<(Duration, String)>,
@@ -257,6 +259,7 @@ impl Person {
             client,
             retried,
             dice,
+            workflows: [&WORKFLOWS[..], stops::workflows(&scene)].concat(),
             runs: Vec::new(),
             signals: VecDeque::new(),
             cancels: VecDeque::new(),
@@ -266,7 +269,7 @@ impl Person {
     /// Applies all workflows, and tries until that succeeds. Every client does so, since applying a
     /// workflow twice changes nothing.
     async fn define(&self, scene: &Scene) {
-        for (name, steps) in WORKFLOWS {
+        for &(name, steps) in &self.workflows {
             loop {
                 match self.client.apply_workflow(application(name, &once::steps(scene, steps))).await {
                     Ok(_) => break,
@@ -308,7 +311,7 @@ impl Person {
 
     async fn start(&mut self) {
         self.started += 1;
-        let (workflow, _) = *self.dice.one_of(&WORKFLOWS);
+        let (workflow, _) = *self.dice.one_of(&self.workflows);
         let run_id = format!("{workflow}-{}-{}", self.number, self.started);
         let request_id = format!("request-{}-{}", self.number, self.started);
         let ms = *self.dice.one_of(&[0, 100, 700, 2500, 9000]);
