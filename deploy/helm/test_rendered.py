@@ -146,6 +146,8 @@ def test_workers_give_their_tasks_back_before_they_are_killed_and_can_be_scaled_
     workers = objects["Deployment/quorus-worker-default"]
     assert (workers["spec"]["replicas"], pod_of(workers)["terminationGracePeriodSeconds"]) == (0, 300)
     assert "--shutdown-grace=290s" in args_of(workers)
+    objects = render({"workers": {"default": {"terminationGracePeriodSeconds": 360, "stopSeconds": 305}}})
+    assert "--shutdown-grace=55s" in args_of(objects["Deployment/quorus-worker-default"])
 
 
 def test_a_worker_for_pods_gets_profiles_pull_secrets_and_rights_for_volumes_only_if_asked(everything):

@@ -71,8 +71,9 @@ workerDefaults:
   args: []
   # A Secret whose entry `key` is the key of these workers. Default: the key that all workers of the chart share.
   keySecret: ""
-  # Tasks that have not ended 10 seconds before this time are given back.
   terminationGracePeriodSeconds: 60
+  # The last part of that time, in which unfinished commands are stopped and given back. It should cover their `cancel_grace`.
+  stopSeconds: 10
   # For the kind `pod`.
   pods:
     # Must not be that of the release: whoever creates pods can read the Secrets of their namespace.

@@ -158,7 +158,7 @@ spec:
             {{- end }}
             {{- end }}
             {{- else }}
-            - --shutdown-grace={{ sub (int $workers.terminationGracePeriodSeconds) 10 }}s
+            - --shutdown-grace={{ max 1 (sub (int $workers.terminationGracePeriodSeconds) (int ($workers.stopSeconds | default 10))) }}s
             {{- end }}
             {{- range $workers.args }}
             - {{ . | quote }}
