@@ -294,7 +294,7 @@ impl RunState {
             && run.plan().cleans_up
             && let Some(part) = context.dispatcher.still_executed(&self.with.store, run.info().uid, run.head()).map_err(broken)?
         {
-            return Err(Refusal::StillExecuted(part));
+            return Err(Refusal::StillExecuted(part.to_string()));
         }
         let behind = match command {
             Command::Skip { .. } | Command::Migrate { .. } => context.plans.approvals_behind(&context.system, run).map_err(broken)?,

@@ -151,7 +151,7 @@ pub enum Refusal {
     Ending,
     /// A repair could undo something while a part of the terminated run is still executed.
     #[error("the run was terminated, and can't be undone or repaired until {0}")]
-    StillExecuted(crate::dispatch::StillExecuted),
+    StillExecuted(String),
     /// An earlier request with the same id had another content.
     #[error("the request id belongs to another request, which asked for something else; this one changed nothing. Use an id of its own")]
     RequestIdReused,
