@@ -7,7 +7,7 @@ use crate::templates::{expand, inner_steps, origins::Traced};
 
 pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     let mut spec = workflow.spec.clone().unwrap_or_default();
-    let origins = expand::resolve(&mut spec, &mut Vec::new());
+    let origins = expand::resolve(&mut spec, &super::size::Size::default(), &mut Vec::new());
     let mut found = Warnings(Vec::new());
     for (path, steps) in
         [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)]
