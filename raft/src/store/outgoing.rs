@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -27,7 +27,8 @@ use crate::{
 /// How long the view is kept after a transfer broke. Meanwhile RocksDB can't remove old data.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(300);
 
-/// A view with damaged rows is replaced after this time. With a new view, the transfer begins again.
+/// A view with damaged rows is replaced after this time, plus four times as long as it took to reach them. With a new view, the
+/// transfer begins again.
 const DAMAGED_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// How long the log is kept for a replica that has just installed a snapshot. By then openraft knows
@@ -67,6 +68,8 @@ pub(crate) struct Outgoing {
     /// Random and never 0. It tells the receiver to which snapshot its staged chunks belong.
     id: u64,
     made: Instant,
+    /// Set when a chunk could not be read.
+    given_up_at: OnceLock<Instant>,
     meta: SnapshotMeta,
     start: Position,
     /// The progress of the transfers that have begun and not ended yet.
@@ -85,7 +88,15 @@ struct Trail {
 impl Outgoing {
     pub(super) fn new(view: SnapshotView, outbox: Weak<Outbox>) -> Result<Arc<Self>, StoreError> {
         let (meta, start) = (view.meta()?, Position { before: Contents::default(), rest: view });
-        Ok(Arc::new(Self { id: runtime::random() | 1, made: Instant::now(), meta, start, trails: Mutex::default(), outbox }))
+        Ok(Arc::new(Self {
+            id: runtime::random() | 1,
+            made: Instant::now(),
+            given_up_at: OnceLock::new(),
+            meta,
+            start,
+            trails: Mutex::default(),
+            outbox,
+        }))
     }
 
     pub(super) fn into_snapshot(self: Arc<Self>) -> Snapshot {
@@ -172,11 +183,12 @@ impl Progress {
         Self { outgoing: Arc::clone(&transfer.outgoing), replica: transfer.replica }
     }
 
-    /// Called when a chunk can't be read. The next attempt gets a new view, in which the damaged rows may be removed.
+    /// Called when a chunk can't be read. A later attempt gets a new view, in which the damaged rows may be removed.
     pub(crate) fn unreadable(&self) {
+        let given_up_at = *self.outgoing.given_up_at.get_or_init(|| Instant::now() + DAMAGED_KEPT_FOR + 4 * self.outgoing.made.elapsed());
         if let Some(outbox) = self.outgoing.outbox.upgrade() {
             let mut current = outbox.current.lock();
-            if Weak::ptr_eq(&current.outgoing, &Arc::downgrade(&self.outgoing)) && self.outgoing.made.elapsed() >= DAMAGED_KEPT_FOR {
+            if Weak::ptr_eq(&current.outgoing, &Arc::downgrade(&self.outgoing)) && Instant::now() >= given_up_at {
                 (current.outgoing, current.kept) = (Weak::new(), None);
             }
         }
