@@ -87,6 +87,7 @@ pub use reader::{
     read::{Read, read, read_all},
     resource::{ReadResource, read_resources},
     typed::{defined_twice, place, read_resource},
+    walk::WRITTEN_STEPS_MAX,
 };
 pub use resources::{
     access::{CLAIMS, access_problems, login_scopes},

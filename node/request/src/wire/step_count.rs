@@ -1,4 +1,4 @@
-//! Refuses a request with too many steps before it is decoded. A step takes two bytes in a request, and hundreds in memory.
+//! Refuses a request with too many steps before it is decoded. A step takes two bytes in a request, and more than a thousand in memory.
 
 use std::{
     pin::Pin,
@@ -8,14 +8,13 @@ use std::{
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Frame;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorus_spec::render::POOL;
+use quorus_spec::{WRITTEN_STEPS_MAX, render::POOL};
 use tonic::{Status, body::Body};
 
 use super::errors;
 
 /// Maximum number of steps and definitions in a request.
-const REQUEST_STEPS_MAX: usize = 200_000;
-const COUNTED: [&str; 2] = ["quorus.v1.Step", "quorus.v1.AnyDefinition"];
+const REQUEST_STEPS_MAX: usize = 100_000;
 /// A flag and the length stand before each message of gRPC.
 const HEAD_BYTES: usize = 5;
 
@@ -44,7 +43,7 @@ impl http_body::Body for Limited {
             && end <= self.received.len()
         {
             let whole = self.received.split_to(end);
-            if end > 2 * REQUEST_STEPS_MAX
+            if end > 2 * WRITTEN_STEPS_MAX
                 && let Err(what) = check(&self.message, &whole[HEAD_BYTES..])
             {
                 return Poll::Ready(Some(Err(errors::invalid(vec![("request".to_owned(), what)]))));
@@ -56,14 +55,21 @@ impl http_body::Body for Limited {
 
 fn check(message: &str, bytes: &[u8]) -> Result<(), String> {
     let mut open: Vec<_> = POOL.get_message_by_name(message).map(|descriptor| (descriptor, bytes)).into_iter().collect();
-    let mut count = 0;
+    let (mut count, mut of_definition) = (0, 0);
     while let Some((descriptor, mut rest)) = open.pop() {
         if rest.is_empty() {
             continue;
         }
         let (number, content) = next_field(&mut rest).ok_or("is no valid message")?;
         let inner = descriptor.get_field(number).and_then(|field| field.kind().as_message().cloned());
-        count += usize::from(inner.as_ref().is_some_and(|inner| COUNTED.contains(&inner.full_name())));
+        match inner.as_ref().map(|inner| inner.full_name()) {
+            Some("quorus.v1.Step") => (count, of_definition) = (count + 1, of_definition + 1),
+            Some("quorus.v1.AnyDefinition") => (count, of_definition) = (count + 1, 0),
+            _ => {}
+        }
+        if of_definition > WRITTEN_STEPS_MAX {
+            return Err(format!("has a definition with more than {WRITTEN_STEPS_MAX} steps; for many items of one kind use `for_each`"));
+        }
         if count > REQUEST_STEPS_MAX {
             return Err(format!("has more than {REQUEST_STEPS_MAX} steps; apply the definitions in several sets"));
         }
@@ -104,7 +110,7 @@ mod tests {
     #[tokio::test]
     async fn steps_are_counted_at_any_depth_before_they_are_decoded() {
         let steps = |count| field(2, Vec::new()).repeat(count);
-        assert!(passes(steps(REQUEST_STEPS_MAX)).await);
-        assert!(!passes([steps(1), field(24, field(2, steps(REQUEST_STEPS_MAX)))].concat()).await);
+        assert!(passes(steps(WRITTEN_STEPS_MAX)).await);
+        assert!(!passes([steps(1), field(24, field(2, steps(WRITTEN_STEPS_MAX)))].concat()).await);
     }
 }

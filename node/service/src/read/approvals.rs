@@ -41,6 +41,8 @@ pub fn waiting_approvals<T>(
     let more = places.len() == SCANNED_MAX;
     let mut found = Vec::new();
     let mut last = None;
+    // The items of one large run may all wait.
+    let mut loaded: Option<LoadedRun> = None;
     for place in places {
         if found.len() == limit {
             return Ok((found, last));
@@ -59,13 +61,16 @@ pub fn waiting_approvals<T>(
         if approval(&plan, &step).is_none() {
             continue;
         }
-        let Some(run) = store.load_run(uid).map_err(internal)? else { continue };
+        if loaded.as_ref().is_none_or(|run| run.info.uid != uid) {
+            loaded = store.load_run(uid).map_err(internal)?;
+        }
+        let Some(run) = &loaded else { continue };
         // The run may have migrated to another version since its summary was read.
         let plan = plan_of(run.digest())?;
         let Some(approval) = approval(&plan, &step) else { continue };
         let waits = run.steps.get(&step).is_some_and(|state| state.status == StepStatus::Awaiting);
         if waits && (role.is_empty() || approval.approvers.iter().any(|approver| approver == role)) {
-            found.push(show(&plan, &run, &step));
+            found.push(show(&plan, run, &step));
         }
     }
     Ok((found, last.filter(|_| more)))

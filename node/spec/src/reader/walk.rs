@@ -23,6 +23,9 @@ mod special;
 mod words;
 mod zero;
 
+/// Maximum number of steps that are read of a definition, with those of unused templates. Even an empty one takes much memory.
+pub const WRITTEN_STEPS_MAX: usize = 30_000;
+
 /// The state of reading one document.
 #[derive(Default)]
 pub(crate) struct Walk {
@@ -35,6 +38,7 @@ pub(crate) struct Walk {
     pub(crate) incomplete: BTreeSet<String>,
     /// The steps of a template that are being read, the innermost last: their paths, and their `from_parameters`.
     pub(crate) steps: Vec<(String, HashMap<MapKey, Wire>)>,
+    pub(crate) step_count: usize,
 }
 
 impl Walk {
@@ -154,6 +158,15 @@ impl Walk {
                 return (!node.is_null()).then(|| Wire::List(self.single(&kind, node, &format!("{path}[0]")).into_iter().collect()));
             }
         };
+        if kind.as_message().is_some_and(|item| item.full_name() == schema::STEP) {
+            self.step_count += items.len();
+            if self.step_count > WRITTEN_STEPS_MAX {
+                let message = format!("there are more than {} steps", quorus_engine::STEPS_MAX);
+                self.findings
+                    .push(Finding::error("too-many-steps", path, node.span, message).hint("for many items of one kind use `for_each`"));
+                return None;
+            }
+        }
         let mut values = Vec::with_capacity(items.len());
         for (index, item) in items.iter().enumerate() {
             let path = format!("{path}[{index}]");

@@ -3,11 +3,12 @@
 use quorus_engine::Problem;
 use quorus_proto::v1::{HttpStep, OnCrash, RetryPolicy, Step, TaskStep, Workflow, compensation, step::Kind};
 
+use super::size::{Age, Size};
 use crate::templates::{expand, inner_steps, origins::Traced};
 
 pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     let mut spec = workflow.spec.clone().unwrap_or_default();
-    let origins = expand::resolve(&mut spec, &super::size::Size::default(), &mut Vec::new());
+    let origins = expand::resolve(&mut spec, &Size::new(Age::New), &mut Vec::new());
     let mut found = Warnings(Vec::new());
     for (path, steps) in
         [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)]

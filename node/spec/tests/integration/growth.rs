@@ -39,6 +39,11 @@ fn steps_are_counted_while_templates_are_expanded() {
 }
 
 #[test]
+fn far_too_many_written_steps_are_not_read() {
+    is_refused(&json!({"steps": vec![json!({}); 30_001]}), "too-many-steps", "more than");
+}
+
+#[test]
 fn a_parameter_grows_no_further_than_an_input() {
     for first in ["some text", "${secrets.token}"] {
         is_refused(&nested(10, 1, &json!({"v": vec!["${input.v}"; 10]}), &json!({"v": first})), "too-large", "more than 2 MiB");
