@@ -13,6 +13,7 @@ use crate::{archive::Mark, codec::CodecError, formats::Format};
 
 /// A command for group 0.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "commands are few, and are encoded at once")]
 pub enum SystemCommand {
     /// Creates a new version of a workflow, unless the latest one has the same digest.
     ApplyWorkflow {
