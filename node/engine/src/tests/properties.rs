@@ -248,10 +248,12 @@ impl World {
     fn complete(&mut self, step: &StepId, outcome: &Outcome) {
         let attempt = self.attempt(step);
         let command = Command::Complete { attempt: attempt.clone(), outcome: outcome.clone() };
+        let has_timed_out = self.run.step(step).is_some_and(|state| state.timed_out().is_some());
         if self.act(&command).is_err() {
             return;
         }
-        assert!(self.act(&command).unwrap().events.is_empty(), "reported twice, recorded once");
+        // The outcome of an attempt that has timed out only ends it. The leader refuses it both times.
+        assert!(self.act(&command).map_or(has_timed_out, |again| again.events.is_empty()), "reported twice, recorded once");
         let other = if matches!(outcome, Outcome::Succeeded(_)) { Outcome::Released(None) } else { Outcome::Succeeded(None) };
         let still_live = self.run.step(step).is_some_and(|state| state.lease.as_ref().is_some_and(|lease| lease.token == attempt.token));
         assert!(!still_live, "an attempt that ended holds no lease");
