@@ -25,13 +25,19 @@ fn expand(mut service: ItemImpl) -> Result<TokenStream, Error> {
         else {
             return Err(Error::new_spanned(&method.sig, "expected `async fn NAME(&self, REQUEST) -> ANSWER`"));
         };
-        let (name, request_type, attributes, body) = (&method.sig.ident, &request.ty, &method.attrs, &method.block);
+        let (name, request_type, attributes, body) = (&method.sig.ident, &request.ty, &method.attrs, &method.block.stmts);
         let handler = format_ident!("boxed_{name}");
         declarations.push(quote! { fn #handler(&self, request: #request_type) -> ::futures::future::BoxFuture<'_, #answer>; });
         handlers.push(quote! {
             #(#attributes)*
             fn #handler(#receiver, #request) -> ::futures::future::BoxFuture<'_, #answer> {
-                Box::pin(async move #body)
+                Box::pin(async move {
+                    // The first `return` gives the block its type, so that the body can coerce to it.
+                    if let Some(answer) = None::<#answer> {
+                        return answer;
+                    }
+                    #(#body)*
+                })
             }
         });
         *method = parse_quote! {
