@@ -10,7 +10,7 @@ use super::{
     damaged::{catch_up, flip_in, stop_with_indexed_runs},
     reports::command,
 };
-use crate::harness::*;
+use crate::harness::{runs::get, *};
 
 const ONE_SHARD: [(&str, &str); 1] = [("QUORUS_SHARDS", "1")];
 
