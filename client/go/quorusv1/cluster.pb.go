@@ -277,6 +277,67 @@ func (ShardState) EnumDescriptor() ([]byte, []int) {
 	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
+// ErasureState says how far an erasure is.
+type ErasureState int32
+
+const (
+	// Said by a node of another version.
+	ErasureState_ERASURE_STATE_UNSPECIFIED ErasureState = 0
+	// The node is at work.
+	ErasureState_ERASURE_STATE_RUNNING ErasureState = 1
+	// No file of its database has the removed data.
+	ErasureState_ERASURE_STATE_DONE ErasureState = 2
+	// Its files may still have them. That includes a node that was not asked since its start.
+	ErasureState_ERASURE_STATE_FAILED ErasureState = 3
+	// The node does not answer, or runs a version before 0.5.0.
+	ErasureState_ERASURE_STATE_UNREACHABLE ErasureState = 4
+)
+
+// Enum value maps for ErasureState.
+var (
+	ErasureState_name = map[int32]string{
+		0: "ERASURE_STATE_UNSPECIFIED",
+		1: "ERASURE_STATE_RUNNING",
+		2: "ERASURE_STATE_DONE",
+		3: "ERASURE_STATE_FAILED",
+		4: "ERASURE_STATE_UNREACHABLE",
+	}
+	ErasureState_value = map[string]int32{
+		"ERASURE_STATE_UNSPECIFIED": 0,
+		"ERASURE_STATE_RUNNING":     1,
+		"ERASURE_STATE_DONE":        2,
+		"ERASURE_STATE_FAILED":      3,
+		"ERASURE_STATE_UNREACHABLE": 4,
+	}
+)
+
+func (x ErasureState) Enum() *ErasureState {
+	p := new(ErasureState)
+	*p = x
+	return p
+}
+
+func (x ErasureState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ErasureState) Descriptor() protoreflect.EnumDescriptor {
+	return file_quorus_v1_cluster_proto_enumTypes[4].Descriptor()
+}
+
+func (ErasureState) Type() protoreflect.EnumType {
+	return &file_quorus_v1_cluster_proto_enumTypes[4]
+}
+
+func (x ErasureState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ErasureState.Descriptor instead.
+func (ErasureState) EnumDescriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
 // SetLeaderRegionsRequest is the request of ClusterService.SetLeaderRegions.
 type SetLeaderRegionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1420,7 +1481,8 @@ type NodeStatus struct {
 	DiskDelay *durationpb.Duration `protobuf:"bytes,15,opt,name=disk_delay,json=diskDelay,proto3" json:"disk_delay,omitempty"`
 	// The nodes that are alive, but that it can't call.
 	UnreachableNodes []uint64 `protobuf:"varint,16,rep,packed,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
-	// What is wrong with its disk and its links, as sentences for people. Empty for a node that works well.
+	// What is wrong with its disk, its links and its background tasks, as sentences for people.
+	// Empty for a node that works well.
 	Problems      []string `protobuf:"bytes,17,rep,name=problems,proto3" json:"problems,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2197,6 +2259,263 @@ func (x *SetStrictRulesResponse) GetChanged() bool {
 	return false
 }
 
+// StartErasureRequest is the request of ClusterService.StartErasure.
+type StartErasureRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why, for the audit log.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The caller.
+	Principal     *Principal `protobuf:"bytes,2,opt,name=principal,proto3" json:"principal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartErasureRequest) Reset() {
+	*x = StartErasureRequest{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartErasureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartErasureRequest) ProtoMessage() {}
+
+func (x *StartErasureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartErasureRequest.ProtoReflect.Descriptor instead.
+func (*StartErasureRequest) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *StartErasureRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *StartErasureRequest) GetPrincipal() *Principal {
+	if x != nil {
+		return x.Principal
+	}
+	return nil
+}
+
+// StartErasureResponse is the answer of ClusterService.StartErasure.
+type StartErasureResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// All nodes by id.
+	Nodes         []*NodeErasure `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartErasureResponse) Reset() {
+	*x = StartErasureResponse{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartErasureResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartErasureResponse) ProtoMessage() {}
+
+func (x *StartErasureResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartErasureResponse.ProtoReflect.Descriptor instead.
+func (*StartErasureResponse) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *StartErasureResponse) GetNodes() []*NodeErasure {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// GetErasureRequest is the request of ClusterService.GetErasure.
+type GetErasureRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetErasureRequest) Reset() {
+	*x = GetErasureRequest{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetErasureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetErasureRequest) ProtoMessage() {}
+
+func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetErasureRequest.ProtoReflect.Descriptor instead.
+func (*GetErasureRequest) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{29}
+}
+
+// GetErasureResponse is the answer of ClusterService.GetErasure.
+type GetErasureResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// All nodes by id.
+	Nodes         []*NodeErasure `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetErasureResponse) Reset() {
+	*x = GetErasureResponse{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetErasureResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetErasureResponse) ProtoMessage() {}
+
+func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetErasureResponse.ProtoReflect.Descriptor instead.
+func (*GetErasureResponse) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *GetErasureResponse) GetNodes() []*NodeErasure {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// NodeErasure says how far a node is with its last erasure.
+type NodeErasure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node.
+	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// How far it is.
+	State ErasureState `protobuf:"varint,2,opt,name=state,proto3,enum=quorus.v1.ErasureState" json:"state,omitempty"`
+	// What it does now, or why it has failed, for people.
+	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	// When the node was asked. The erasure covers what was removed before.
+	RequestedAt   *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=requested_at,json=requestedAt,proto3" json:"requested_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeErasure) Reset() {
+	*x = NodeErasure{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeErasure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeErasure) ProtoMessage() {}
+
+func (x *NodeErasure) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeErasure.ProtoReflect.Descriptor instead.
+func (*NodeErasure) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *NodeErasure) GetNodeId() uint64 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *NodeErasure) GetState() ErasureState {
+	if x != nil {
+		return x.State
+	}
+	return ErasureState_ERASURE_STATE_UNSPECIFIED
+}
+
+func (x *NodeErasure) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *NodeErasure) GetRequestedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RequestedAt
+	}
+	return nil
+}
+
 var File_quorus_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_quorus_v1_cluster_proto_rawDesc = "" +
@@ -2352,7 +2671,20 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x122\n" +
 	"\tprincipal\x18\x03 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"2\n" +
 	"\x16SetStrictRulesResponse\x12\x18\n" +
-	"\achanged\x18\x01 \x01(\bR\achanged*\xbd\x01\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\"a\n" +
+	"\x13StartErasureRequest\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x122\n" +
+	"\tprincipal\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"D\n" +
+	"\x14StartErasureResponse\x12,\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x16.quorus.v1.NodeErasureR\x05nodes\"\x13\n" +
+	"\x11GetErasureRequest\"B\n" +
+	"\x12GetErasureResponse\x12,\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x16.quorus.v1.NodeErasureR\x05nodes\"\xac\x01\n" +
+	"\vNodeErasure\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12-\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x17.quorus.v1.ErasureStateR\x05state\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12=\n" +
+	"\frequested_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\vrequestedAt*\xbd\x01\n" +
 	"\n" +
 	"MoveReason\x12\x1b\n" +
 	"\x17MOVE_REASON_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -2381,7 +2713,13 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x0fSHARD_STATE_LED\x10\x01\x12\x19\n" +
 	"\x15SHARD_STATE_NO_LEADER\x10\x02\x12\x1b\n" +
 	"\x17SHARD_STATE_NO_MAJORITY\x10\x03\x12\x17\n" +
-	"\x13SHARD_STATE_DIFFERS\x10\x042\xab\x06\n" +
+	"\x13SHARD_STATE_DIFFERS\x10\x04*\x99\x01\n" +
+	"\fErasureState\x12\x1d\n" +
+	"\x19ERASURE_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15ERASURE_STATE_RUNNING\x10\x01\x12\x16\n" +
+	"\x12ERASURE_STATE_DONE\x10\x02\x12\x18\n" +
+	"\x14ERASURE_STATE_FAILED\x10\x03\x12\x1d\n" +
+	"\x19ERASURE_STATE_UNREACHABLE\x10\x042\xc7\a\n" +
 	"\x0eClusterService\x12[\n" +
 	"\x10GetClusterStatus\x12\".quorus.v1.GetClusterStatusRequest\x1a#.quorus.v1.GetClusterStatusResponse\x12F\n" +
 	"\tListNodes\x12\x1b.quorus.v1.ListNodesRequest\x1a\x1c.quorus.v1.ListNodesResponse\x12X\n" +
@@ -2392,7 +2730,10 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x0eSetStrictRules\x12 .quorus.v1.SetStrictRulesRequest\x1a!.quorus.v1.SetStrictRulesResponse\x12I\n" +
 	"\n" +
 	"ChangeNode\x12\x1c.quorus.v1.ChangeNodeRequest\x1a\x1d.quorus.v1.ChangeNodeResponse\x12[\n" +
-	"\x10SetLeaderRegions\x12\".quorus.v1.SetLeaderRegionsRequest\x1a#.quorus.v1.SetLeaderRegionsResponseb\x06proto3"
+	"\x10SetLeaderRegions\x12\".quorus.v1.SetLeaderRegionsRequest\x1a#.quorus.v1.SetLeaderRegionsResponse\x12O\n" +
+	"\fStartErasure\x12\x1e.quorus.v1.StartErasureRequest\x1a\x1f.quorus.v1.StartErasureResponse\x12I\n" +
+	"\n" +
+	"GetErasure\x12\x1c.quorus.v1.GetErasureRequest\x1a\x1d.quorus.v1.GetErasureResponseb\x06proto3"
 
 var (
 	file_quorus_v1_cluster_proto_rawDescOnce sync.Once
@@ -2406,98 +2747,113 @@ func file_quorus_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quorus_v1_cluster_proto_rawDescData
 }
 
-var file_quorus_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_quorus_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_quorus_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_quorus_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_quorus_v1_cluster_proto_goTypes = []any{
 	(MoveReason)(0),                        // 0: quorus.v1.MoveReason
 	(NodeChange)(0),                        // 1: quorus.v1.NodeChange
 	(NodeState)(0),                         // 2: quorus.v1.NodeState
 	(ShardState)(0),                        // 3: quorus.v1.ShardState
-	(*SetLeaderRegionsRequest)(nil),        // 4: quorus.v1.SetLeaderRegionsRequest
-	(*SetLeaderRegionsResponse)(nil),       // 5: quorus.v1.SetLeaderRegionsResponse
-	(*GetClusterStatusRequest)(nil),        // 6: quorus.v1.GetClusterStatusRequest
-	(*GetClusterStatusResponse)(nil),       // 7: quorus.v1.GetClusterStatusResponse
-	(*ListNodesRequest)(nil),               // 8: quorus.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),              // 9: quorus.v1.ListNodesResponse
-	(*ListedNode)(nil),                     // 10: quorus.v1.ListedNode
-	(*ReplicaMove)(nil),                    // 11: quorus.v1.ReplicaMove
-	(*ChangeNodeRequest)(nil),              // 12: quorus.v1.ChangeNodeRequest
-	(*ChangeNodeResponse)(nil),             // 13: quorus.v1.ChangeNodeResponse
-	(*FormatStatus)(nil),                   // 14: quorus.v1.FormatStatus
-	(*FormatObstacle)(nil),                 // 15: quorus.v1.FormatObstacle
-	(*UnverifiedApprovals)(nil),            // 16: quorus.v1.UnverifiedApprovals
-	(*FinalizeFormatRequest)(nil),          // 17: quorus.v1.FinalizeFormatRequest
-	(*FinalizeFormatResponse)(nil),         // 18: quorus.v1.FinalizeFormatResponse
-	(*SetUnverifiedApprovalsRequest)(nil),  // 19: quorus.v1.SetUnverifiedApprovalsRequest
-	(*SetUnverifiedApprovalsResponse)(nil), // 20: quorus.v1.SetUnverifiedApprovalsResponse
-	(*NodeStatus)(nil),                     // 21: quorus.v1.NodeStatus
-	(*ShardStatus)(nil),                    // 22: quorus.v1.ShardStatus
-	(*WorkerStatus)(nil),                   // 23: quorus.v1.WorkerStatus
-	(*CompareReplicasRequest)(nil),         // 24: quorus.v1.CompareReplicasRequest
-	(*CompareReplicasResponse)(nil),        // 25: quorus.v1.CompareReplicasResponse
-	(*ReplicaDigest)(nil),                  // 26: quorus.v1.ReplicaDigest
-	(*GetDiagnosticsRequest)(nil),          // 27: quorus.v1.GetDiagnosticsRequest
-	(*GetDiagnosticsResponse)(nil),         // 28: quorus.v1.GetDiagnosticsResponse
-	(*SetStrictRulesRequest)(nil),          // 29: quorus.v1.SetStrictRulesRequest
-	(*SetStrictRulesResponse)(nil),         // 30: quorus.v1.SetStrictRulesResponse
-	nil,                                    // 31: quorus.v1.ListedNode.LabelsEntry
-	nil,                                    // 32: quorus.v1.NodeStatus.LabelsEntry
-	(*Switched)(nil),                       // 33: quorus.v1.Switched
-	(*durationpb.Duration)(nil),            // 34: google.protobuf.Duration
-	(*Principal)(nil),                      // 35: quorus.v1.Principal
-	(*timestamppb.Timestamp)(nil),          // 36: google.protobuf.Timestamp
+	(ErasureState)(0),                      // 4: quorus.v1.ErasureState
+	(*SetLeaderRegionsRequest)(nil),        // 5: quorus.v1.SetLeaderRegionsRequest
+	(*SetLeaderRegionsResponse)(nil),       // 6: quorus.v1.SetLeaderRegionsResponse
+	(*GetClusterStatusRequest)(nil),        // 7: quorus.v1.GetClusterStatusRequest
+	(*GetClusterStatusResponse)(nil),       // 8: quorus.v1.GetClusterStatusResponse
+	(*ListNodesRequest)(nil),               // 9: quorus.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),              // 10: quorus.v1.ListNodesResponse
+	(*ListedNode)(nil),                     // 11: quorus.v1.ListedNode
+	(*ReplicaMove)(nil),                    // 12: quorus.v1.ReplicaMove
+	(*ChangeNodeRequest)(nil),              // 13: quorus.v1.ChangeNodeRequest
+	(*ChangeNodeResponse)(nil),             // 14: quorus.v1.ChangeNodeResponse
+	(*FormatStatus)(nil),                   // 15: quorus.v1.FormatStatus
+	(*FormatObstacle)(nil),                 // 16: quorus.v1.FormatObstacle
+	(*UnverifiedApprovals)(nil),            // 17: quorus.v1.UnverifiedApprovals
+	(*FinalizeFormatRequest)(nil),          // 18: quorus.v1.FinalizeFormatRequest
+	(*FinalizeFormatResponse)(nil),         // 19: quorus.v1.FinalizeFormatResponse
+	(*SetUnverifiedApprovalsRequest)(nil),  // 20: quorus.v1.SetUnverifiedApprovalsRequest
+	(*SetUnverifiedApprovalsResponse)(nil), // 21: quorus.v1.SetUnverifiedApprovalsResponse
+	(*NodeStatus)(nil),                     // 22: quorus.v1.NodeStatus
+	(*ShardStatus)(nil),                    // 23: quorus.v1.ShardStatus
+	(*WorkerStatus)(nil),                   // 24: quorus.v1.WorkerStatus
+	(*CompareReplicasRequest)(nil),         // 25: quorus.v1.CompareReplicasRequest
+	(*CompareReplicasResponse)(nil),        // 26: quorus.v1.CompareReplicasResponse
+	(*ReplicaDigest)(nil),                  // 27: quorus.v1.ReplicaDigest
+	(*GetDiagnosticsRequest)(nil),          // 28: quorus.v1.GetDiagnosticsRequest
+	(*GetDiagnosticsResponse)(nil),         // 29: quorus.v1.GetDiagnosticsResponse
+	(*SetStrictRulesRequest)(nil),          // 30: quorus.v1.SetStrictRulesRequest
+	(*SetStrictRulesResponse)(nil),         // 31: quorus.v1.SetStrictRulesResponse
+	(*StartErasureRequest)(nil),            // 32: quorus.v1.StartErasureRequest
+	(*StartErasureResponse)(nil),           // 33: quorus.v1.StartErasureResponse
+	(*GetErasureRequest)(nil),              // 34: quorus.v1.GetErasureRequest
+	(*GetErasureResponse)(nil),             // 35: quorus.v1.GetErasureResponse
+	(*NodeErasure)(nil),                    // 36: quorus.v1.NodeErasure
+	nil,                                    // 37: quorus.v1.ListedNode.LabelsEntry
+	nil,                                    // 38: quorus.v1.NodeStatus.LabelsEntry
+	(*Switched)(nil),                       // 39: quorus.v1.Switched
+	(*durationpb.Duration)(nil),            // 40: google.protobuf.Duration
+	(*Principal)(nil),                      // 41: quorus.v1.Principal
+	(*timestamppb.Timestamp)(nil),          // 42: google.protobuf.Timestamp
 }
 var file_quorus_v1_cluster_proto_depIdxs = []int32{
-	21, // 0: quorus.v1.GetClusterStatusResponse.nodes:type_name -> quorus.v1.NodeStatus
-	22, // 1: quorus.v1.GetClusterStatusResponse.shards:type_name -> quorus.v1.ShardStatus
-	23, // 2: quorus.v1.GetClusterStatusResponse.workers:type_name -> quorus.v1.WorkerStatus
-	14, // 3: quorus.v1.GetClusterStatusResponse.format:type_name -> quorus.v1.FormatStatus
-	16, // 4: quorus.v1.GetClusterStatusResponse.unverified_approvals:type_name -> quorus.v1.UnverifiedApprovals
-	11, // 5: quorus.v1.GetClusterStatusResponse.moves:type_name -> quorus.v1.ReplicaMove
-	33, // 6: quorus.v1.GetClusterStatusResponse.held:type_name -> quorus.v1.Switched
-	10, // 7: quorus.v1.ListNodesResponse.nodes:type_name -> quorus.v1.ListedNode
-	31, // 8: quorus.v1.ListedNode.labels:type_name -> quorus.v1.ListedNode.LabelsEntry
+	22, // 0: quorus.v1.GetClusterStatusResponse.nodes:type_name -> quorus.v1.NodeStatus
+	23, // 1: quorus.v1.GetClusterStatusResponse.shards:type_name -> quorus.v1.ShardStatus
+	24, // 2: quorus.v1.GetClusterStatusResponse.workers:type_name -> quorus.v1.WorkerStatus
+	15, // 3: quorus.v1.GetClusterStatusResponse.format:type_name -> quorus.v1.FormatStatus
+	17, // 4: quorus.v1.GetClusterStatusResponse.unverified_approvals:type_name -> quorus.v1.UnverifiedApprovals
+	12, // 5: quorus.v1.GetClusterStatusResponse.moves:type_name -> quorus.v1.ReplicaMove
+	39, // 6: quorus.v1.GetClusterStatusResponse.held:type_name -> quorus.v1.Switched
+	11, // 7: quorus.v1.ListNodesResponse.nodes:type_name -> quorus.v1.ListedNode
+	37, // 8: quorus.v1.ListedNode.labels:type_name -> quorus.v1.ListedNode.LabelsEntry
 	2,  // 9: quorus.v1.ListedNode.state:type_name -> quorus.v1.NodeState
 	0,  // 10: quorus.v1.ReplicaMove.reason:type_name -> quorus.v1.MoveReason
-	34, // 11: quorus.v1.ReplicaMove.begins_in:type_name -> google.protobuf.Duration
+	40, // 11: quorus.v1.ReplicaMove.begins_in:type_name -> google.protobuf.Duration
 	1,  // 12: quorus.v1.ChangeNodeRequest.change:type_name -> quorus.v1.NodeChange
-	35, // 13: quorus.v1.ChangeNodeRequest.principal:type_name -> quorus.v1.Principal
-	15, // 14: quorus.v1.FormatStatus.obstacles:type_name -> quorus.v1.FormatObstacle
-	34, // 15: quorus.v1.FormatStatus.activates_in:type_name -> google.protobuf.Duration
-	33, // 16: quorus.v1.UnverifiedApprovals.changed:type_name -> quorus.v1.Switched
-	35, // 17: quorus.v1.SetUnverifiedApprovalsRequest.principal:type_name -> quorus.v1.Principal
-	36, // 18: quorus.v1.NodeStatus.silent_since:type_name -> google.protobuf.Timestamp
+	41, // 13: quorus.v1.ChangeNodeRequest.principal:type_name -> quorus.v1.Principal
+	16, // 14: quorus.v1.FormatStatus.obstacles:type_name -> quorus.v1.FormatObstacle
+	40, // 15: quorus.v1.FormatStatus.activates_in:type_name -> google.protobuf.Duration
+	39, // 16: quorus.v1.UnverifiedApprovals.changed:type_name -> quorus.v1.Switched
+	41, // 17: quorus.v1.SetUnverifiedApprovalsRequest.principal:type_name -> quorus.v1.Principal
+	42, // 18: quorus.v1.NodeStatus.silent_since:type_name -> google.protobuf.Timestamp
 	2,  // 19: quorus.v1.NodeStatus.state:type_name -> quorus.v1.NodeState
-	33, // 20: quorus.v1.NodeStatus.changed:type_name -> quorus.v1.Switched
-	32, // 21: quorus.v1.NodeStatus.labels:type_name -> quorus.v1.NodeStatus.LabelsEntry
-	34, // 22: quorus.v1.NodeStatus.disk_delay:type_name -> google.protobuf.Duration
+	39, // 20: quorus.v1.NodeStatus.changed:type_name -> quorus.v1.Switched
+	38, // 21: quorus.v1.NodeStatus.labels:type_name -> quorus.v1.NodeStatus.LabelsEntry
+	40, // 22: quorus.v1.NodeStatus.disk_delay:type_name -> google.protobuf.Duration
 	3,  // 23: quorus.v1.ShardStatus.state:type_name -> quorus.v1.ShardState
-	26, // 24: quorus.v1.CompareReplicasResponse.replicas:type_name -> quorus.v1.ReplicaDigest
-	7,  // 25: quorus.v1.GetDiagnosticsResponse.status:type_name -> quorus.v1.GetClusterStatusResponse
-	35, // 26: quorus.v1.SetStrictRulesRequest.principal:type_name -> quorus.v1.Principal
-	6,  // 27: quorus.v1.ClusterService.GetClusterStatus:input_type -> quorus.v1.GetClusterStatusRequest
-	8,  // 28: quorus.v1.ClusterService.ListNodes:input_type -> quorus.v1.ListNodesRequest
-	24, // 29: quorus.v1.ClusterService.CompareReplicas:input_type -> quorus.v1.CompareReplicasRequest
-	27, // 30: quorus.v1.ClusterService.GetDiagnostics:input_type -> quorus.v1.GetDiagnosticsRequest
-	17, // 31: quorus.v1.ClusterService.FinalizeFormat:input_type -> quorus.v1.FinalizeFormatRequest
-	19, // 32: quorus.v1.ClusterService.SetUnverifiedApprovals:input_type -> quorus.v1.SetUnverifiedApprovalsRequest
-	29, // 33: quorus.v1.ClusterService.SetStrictRules:input_type -> quorus.v1.SetStrictRulesRequest
-	12, // 34: quorus.v1.ClusterService.ChangeNode:input_type -> quorus.v1.ChangeNodeRequest
-	4,  // 35: quorus.v1.ClusterService.SetLeaderRegions:input_type -> quorus.v1.SetLeaderRegionsRequest
-	7,  // 36: quorus.v1.ClusterService.GetClusterStatus:output_type -> quorus.v1.GetClusterStatusResponse
-	9,  // 37: quorus.v1.ClusterService.ListNodes:output_type -> quorus.v1.ListNodesResponse
-	25, // 38: quorus.v1.ClusterService.CompareReplicas:output_type -> quorus.v1.CompareReplicasResponse
-	28, // 39: quorus.v1.ClusterService.GetDiagnostics:output_type -> quorus.v1.GetDiagnosticsResponse
-	18, // 40: quorus.v1.ClusterService.FinalizeFormat:output_type -> quorus.v1.FinalizeFormatResponse
-	20, // 41: quorus.v1.ClusterService.SetUnverifiedApprovals:output_type -> quorus.v1.SetUnverifiedApprovalsResponse
-	30, // 42: quorus.v1.ClusterService.SetStrictRules:output_type -> quorus.v1.SetStrictRulesResponse
-	13, // 43: quorus.v1.ClusterService.ChangeNode:output_type -> quorus.v1.ChangeNodeResponse
-	5,  // 44: quorus.v1.ClusterService.SetLeaderRegions:output_type -> quorus.v1.SetLeaderRegionsResponse
-	36, // [36:45] is the sub-list for method output_type
-	27, // [27:36] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	27, // 24: quorus.v1.CompareReplicasResponse.replicas:type_name -> quorus.v1.ReplicaDigest
+	8,  // 25: quorus.v1.GetDiagnosticsResponse.status:type_name -> quorus.v1.GetClusterStatusResponse
+	41, // 26: quorus.v1.SetStrictRulesRequest.principal:type_name -> quorus.v1.Principal
+	41, // 27: quorus.v1.StartErasureRequest.principal:type_name -> quorus.v1.Principal
+	36, // 28: quorus.v1.StartErasureResponse.nodes:type_name -> quorus.v1.NodeErasure
+	36, // 29: quorus.v1.GetErasureResponse.nodes:type_name -> quorus.v1.NodeErasure
+	4,  // 30: quorus.v1.NodeErasure.state:type_name -> quorus.v1.ErasureState
+	42, // 31: quorus.v1.NodeErasure.requested_at:type_name -> google.protobuf.Timestamp
+	7,  // 32: quorus.v1.ClusterService.GetClusterStatus:input_type -> quorus.v1.GetClusterStatusRequest
+	9,  // 33: quorus.v1.ClusterService.ListNodes:input_type -> quorus.v1.ListNodesRequest
+	25, // 34: quorus.v1.ClusterService.CompareReplicas:input_type -> quorus.v1.CompareReplicasRequest
+	28, // 35: quorus.v1.ClusterService.GetDiagnostics:input_type -> quorus.v1.GetDiagnosticsRequest
+	18, // 36: quorus.v1.ClusterService.FinalizeFormat:input_type -> quorus.v1.FinalizeFormatRequest
+	20, // 37: quorus.v1.ClusterService.SetUnverifiedApprovals:input_type -> quorus.v1.SetUnverifiedApprovalsRequest
+	30, // 38: quorus.v1.ClusterService.SetStrictRules:input_type -> quorus.v1.SetStrictRulesRequest
+	13, // 39: quorus.v1.ClusterService.ChangeNode:input_type -> quorus.v1.ChangeNodeRequest
+	5,  // 40: quorus.v1.ClusterService.SetLeaderRegions:input_type -> quorus.v1.SetLeaderRegionsRequest
+	32, // 41: quorus.v1.ClusterService.StartErasure:input_type -> quorus.v1.StartErasureRequest
+	34, // 42: quorus.v1.ClusterService.GetErasure:input_type -> quorus.v1.GetErasureRequest
+	8,  // 43: quorus.v1.ClusterService.GetClusterStatus:output_type -> quorus.v1.GetClusterStatusResponse
+	10, // 44: quorus.v1.ClusterService.ListNodes:output_type -> quorus.v1.ListNodesResponse
+	26, // 45: quorus.v1.ClusterService.CompareReplicas:output_type -> quorus.v1.CompareReplicasResponse
+	29, // 46: quorus.v1.ClusterService.GetDiagnostics:output_type -> quorus.v1.GetDiagnosticsResponse
+	19, // 47: quorus.v1.ClusterService.FinalizeFormat:output_type -> quorus.v1.FinalizeFormatResponse
+	21, // 48: quorus.v1.ClusterService.SetUnverifiedApprovals:output_type -> quorus.v1.SetUnverifiedApprovalsResponse
+	31, // 49: quorus.v1.ClusterService.SetStrictRules:output_type -> quorus.v1.SetStrictRulesResponse
+	14, // 50: quorus.v1.ClusterService.ChangeNode:output_type -> quorus.v1.ChangeNodeResponse
+	6,  // 51: quorus.v1.ClusterService.SetLeaderRegions:output_type -> quorus.v1.SetLeaderRegionsResponse
+	33, // 52: quorus.v1.ClusterService.StartErasure:output_type -> quorus.v1.StartErasureResponse
+	35, // 53: quorus.v1.ClusterService.GetErasure:output_type -> quorus.v1.GetErasureResponse
+	43, // [43:54] is the sub-list for method output_type
+	32, // [32:43] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_cluster_proto_init() }
@@ -2514,8 +2870,8 @@ func file_quorus_v1_cluster_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_cluster_proto_rawDesc), len(file_quorus_v1_cluster_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   29,
+			NumEnums:      5,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -30,6 +30,8 @@ const (
 	ClusterService_SetStrictRules_FullMethodName         = "/quorus.v1.ClusterService/SetStrictRules"
 	ClusterService_ChangeNode_FullMethodName             = "/quorus.v1.ClusterService/ChangeNode"
 	ClusterService_SetLeaderRegions_FullMethodName       = "/quorus.v1.ClusterService/SetLeaderRegions"
+	ClusterService_StartErasure_FullMethodName           = "/quorus.v1.ClusterService/StartErasure"
+	ClusterService_GetErasure_FullMethodName             = "/quorus.v1.ClusterService/GetErasure"
 )
 
 // ClusterServiceClient is the client API for ClusterService service.
@@ -58,6 +60,11 @@ type ClusterServiceClient interface {
 	ChangeNode(ctx context.Context, in *ChangeNodeRequest, opts ...grpc.CallOption) (*ChangeNodeResponse, error)
 	// Says in which regions leaders should be. Leaderships move there within seconds. Errors: FORMAT_NOT_ACTIVE.
 	SetLeaderRegions(ctx context.Context, in *SetLeaderRegionsRequest, opts ...grpc.CallOption) (*SetLeaderRegionsResponse, error)
+	// Lets all nodes rewrite their databases, so that no file has data that were removed before this call. Returns when they have begun.
+	// GetErasure shows the progress. Backups, exports, logs and the files of steps stay as they are. Safe to repeat.
+	StartErasure(ctx context.Context, in *StartErasureRequest, opts ...grpc.CallOption) (*StartErasureResponse, error)
+	// Returns how far each node is with its last erasure. The data are erased if all nodes had begun, and one answer shows all as done.
+	GetErasure(ctx context.Context, in *GetErasureRequest, opts ...grpc.CallOption) (*GetErasureResponse, error)
 }
 
 type clusterServiceClient struct {
@@ -158,6 +165,26 @@ func (c *clusterServiceClient) SetLeaderRegions(ctx context.Context, in *SetLead
 	return out, nil
 }
 
+func (c *clusterServiceClient) StartErasure(ctx context.Context, in *StartErasureRequest, opts ...grpc.CallOption) (*StartErasureResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StartErasureResponse)
+	err := c.cc.Invoke(ctx, ClusterService_StartErasure_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterServiceClient) GetErasure(ctx context.Context, in *GetErasureRequest, opts ...grpc.CallOption) (*GetErasureResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetErasureResponse)
+	err := c.cc.Invoke(ctx, ClusterService_GetErasure_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServiceServer is the server API for ClusterService service.
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
@@ -184,6 +211,11 @@ type ClusterServiceServer interface {
 	ChangeNode(context.Context, *ChangeNodeRequest) (*ChangeNodeResponse, error)
 	// Says in which regions leaders should be. Leaderships move there within seconds. Errors: FORMAT_NOT_ACTIVE.
 	SetLeaderRegions(context.Context, *SetLeaderRegionsRequest) (*SetLeaderRegionsResponse, error)
+	// Lets all nodes rewrite their databases, so that no file has data that were removed before this call. Returns when they have begun.
+	// GetErasure shows the progress. Backups, exports, logs and the files of steps stay as they are. Safe to repeat.
+	StartErasure(context.Context, *StartErasureRequest) (*StartErasureResponse, error)
+	// Returns how far each node is with its last erasure. The data are erased if all nodes had begun, and one answer shows all as done.
+	GetErasure(context.Context, *GetErasureRequest) (*GetErasureResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }
 
@@ -220,6 +252,12 @@ func (UnimplementedClusterServiceServer) ChangeNode(context.Context, *ChangeNode
 }
 func (UnimplementedClusterServiceServer) SetLeaderRegions(context.Context, *SetLeaderRegionsRequest) (*SetLeaderRegionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetLeaderRegions not implemented")
+}
+func (UnimplementedClusterServiceServer) StartErasure(context.Context, *StartErasureRequest) (*StartErasureResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method StartErasure not implemented")
+}
+func (UnimplementedClusterServiceServer) GetErasure(context.Context, *GetErasureRequest) (*GetErasureResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetErasure not implemented")
 }
 func (UnimplementedClusterServiceServer) mustEmbedUnimplementedClusterServiceServer() {}
 func (UnimplementedClusterServiceServer) testEmbeddedByValue()                        {}
@@ -404,6 +442,42 @@ func _ClusterService_SetLeaderRegions_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_StartErasure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartErasureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).StartErasure(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_StartErasure_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).StartErasure(ctx, req.(*StartErasureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ClusterService_GetErasure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetErasureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).GetErasure(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_GetErasure_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).GetErasure(ctx, req.(*GetErasureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ClusterService_ServiceDesc is the grpc.ServiceDesc for ClusterService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -446,6 +520,14 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetLeaderRegions",
 			Handler:    _ClusterService_SetLeaderRegions_Handler,
+		},
+		{
+			MethodName: "StartErasure",
+			Handler:    _ClusterService_StartErasure_Handler,
+		},
+		{
+			MethodName: "GetErasure",
+			Handler:    _ClusterService_GetErasure_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

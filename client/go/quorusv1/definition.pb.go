@@ -350,12 +350,17 @@ type Commit struct {
 	Definitions []*AnyDefinition `protobuf:"bytes,2,rep,name=definitions,proto3" json:"definitions,omitempty"`
 	// The name of the set that the definitions form. Without it, each stays in the set that it has.
 	Set string `protobuf:"bytes,3,opt,name=set,proto3" json:"set,omitempty"`
-	// True to delete the other members of the set, in all namespaces.
+	// True to delete the other members of the set. A namespace for which the commit has no definition is pruned only if it was last
+	// applied together with one for which it has, which is recorded from format 6 on. Members in other namespaces stay, with a warning.
 	Prune bool `protobuf:"varint,4,opt,name=prune,proto3" json:"prune,omitempty"`
 	// The commit is refused if it would delete more definitions than this. Default: any number.
 	MaxDeletions *uint32 `protobuf:"varint,5,opt,name=max_deletions,json=maxDeletions,proto3,oneof" json:"max_deletions,omitempty"`
 	// True to take definitions from other sets. Otherwise that is refused.
-	TakeOver      bool `protobuf:"varint,6,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
+	TakeOver bool `protobuf:"varint,6,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
+	// Further namespaces that `prune` deletes in, at most 100. `*` means all namespaces of the set.
+	PruneNamespaces []string `protobuf:"bytes,7,rep,name=prune_namespaces,json=pruneNamespaces,proto3" json:"prune_namespaces,omitempty"`
+	// True if `prune` keeps a workflow with open runs, and the members that it names, with a warning. Otherwise the commit is refused.
+	KeepInUse     bool `protobuf:"varint,8,opt,name=keep_in_use,json=keepInUse,proto3" json:"keep_in_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -428,6 +433,20 @@ func (x *Commit) GetMaxDeletions() uint32 {
 func (x *Commit) GetTakeOver() bool {
 	if x != nil {
 		return x.TakeOver
+	}
+	return false
+}
+
+func (x *Commit) GetPruneNamespaces() []string {
+	if x != nil {
+		return x.PruneNamespaces
+	}
+	return nil
+}
+
+func (x *Commit) GetKeepInUse() bool {
+	if x != nil {
+		return x.KeepInUse
 	}
 	return false
 }
@@ -854,14 +873,16 @@ const file_quorus_v1_definition_proto_rawDesc = "" +
 	"\x06policy\x18\v \x01(\v2\x11.quorus.v1.PolicyH\x00R\x06policy\x125\n" +
 	"\btemplate\x18\f \x01(\v2\x17.quorus.v1.StepTemplateH\x00R\btemplateB\f\n" +
 	"\n" +
-	"definition\"\xe3\x01\n" +
+	"definition\"\xae\x02\n" +
 	"\x06Commit\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12:\n" +
 	"\vdefinitions\x18\x02 \x03(\v2\x18.quorus.v1.AnyDefinitionR\vdefinitions\x12\x10\n" +
 	"\x03set\x18\x03 \x01(\tR\x03set\x12\x14\n" +
 	"\x05prune\x18\x04 \x01(\bR\x05prune\x12(\n" +
 	"\rmax_deletions\x18\x05 \x01(\rH\x00R\fmaxDeletions\x88\x01\x01\x12\x1b\n" +
-	"\ttake_over\x18\x06 \x01(\bR\btakeOverB\x10\n" +
+	"\ttake_over\x18\x06 \x01(\bR\btakeOver\x12)\n" +
+	"\x10prune_namespaces\x18\a \x03(\tR\x0fpruneNamespaces\x12\x1e\n" +
+	"\vkeep_in_use\x18\b \x01(\bR\tkeepInUseB\x10\n" +
 	"\x0e_max_deletions\"\x8f\x02\n" +
 	"\x10DefinitionChange\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +

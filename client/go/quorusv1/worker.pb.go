@@ -1553,7 +1553,11 @@ type Task struct {
 	// True if the step has a `compensate`. Without one, nothing calls the `undo` of an entry.
 	HasCompensation bool `protobuf:"varint,27,opt,name=has_compensation,json=hasCompensation,proto3" json:"has_compensation,omitempty"`
 	// Of a compensation: the entries with an `undo` in the journal of the step that it undoes, oldest first.
-	Undo          []*JournalEntry `protobuf:"bytes,28,rep,name=undo,proto3" json:"undo,omitempty"`
+	Undo []*JournalEntry `protobuf:"bytes,28,rep,name=undo,proto3" json:"undo,omitempty"`
+	// True if the step has `on_crash: fail`. Nodes enforce that. Only a worker that keeps its incarnation over a restart must look at it: it gets its tasks again, and must not begin this one twice.
+	FailsOnCrash bool `protobuf:"varint,35,opt,name=fails_on_crash,json=failsOnCrash,proto3" json:"fails_on_crash,omitempty"`
+	// The time that the attempt should get to stop when the worker shuts down. 0 leaves that to the worker.
+	CancelGraceMs uint64 `protobuf:"varint,40,opt,name=cancel_grace_ms,json=cancelGraceMs,proto3" json:"cancel_grace_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1782,6 +1786,20 @@ func (x *Task) GetUndo() []*JournalEntry {
 		return x.Undo
 	}
 	return nil
+}
+
+func (x *Task) GetFailsOnCrash() bool {
+	if x != nil {
+		return x.FailsOnCrash
+	}
+	return false
+}
+
+func (x *Task) GetCancelGraceMs() uint64 {
+	if x != nil {
+		return x.CancelGraceMs
+	}
+	return 0
 }
 
 // SecretPlace says where a secret is.
@@ -2438,7 +2456,7 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\x15heartbeat_interval_ms\x18\x03 \x01(\x04R\x13heartbeatIntervalMs\x12\x18\n" +
 	"\abatches\x18\x04 \x01(\bR\abatches\x12*\n" +
 	"\x11alive_interval_ms\x18\x05 \x01(\x04R\x0faliveIntervalMs\"\v\n" +
-	"\tNodeAlive\"\x87\b\n" +
+	"\tNodeAlive\"\xd5\b\n" +
 	"\x04Task\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12'\n" +
@@ -2473,7 +2491,9 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"hasJournal\x121\n" +
 	"\ajournal\x18\x1a \x03(\v2\x17.quorus.v1.JournalEntryR\ajournal\x12)\n" +
 	"\x10has_compensation\x18\x1b \x01(\bR\x0fhasCompensation\x12+\n" +
-	"\x04undo\x18\x1c \x03(\v2\x17.quorus.v1.JournalEntryR\x04undo\x1a9\n" +
+	"\x04undo\x18\x1c \x03(\v2\x17.quorus.v1.JournalEntryR\x04undo\x12$\n" +
+	"\x0efails_on_crash\x18# \x01(\bR\ffailsOnCrash\x12&\n" +
+	"\x0fcancel_grace_ms\x18( \x01(\x04R\rcancelGraceMs\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x01\n" +

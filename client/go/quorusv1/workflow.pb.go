@@ -367,13 +367,13 @@ func (RunOn) EnumDescriptor() ([]byte, []int) {
 	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{5}
 }
 
-// OnCrash says what to do if a node stops during a request, so that the answer is unknown.
+// OnCrash says what to do if the worker or node that executes an attempt stops, so that the result is unknown.
 type OnCrash int32
 
 const (
 	// The default: retry.
 	OnCrash_ON_CRASH_UNSPECIFIED OnCrash = 0
-	// The request is sent again with the same `Idempotency-Key`.
+	// The step is executed again, with the same idempotency key.
 	OnCrash_ON_CRASH_RETRY OnCrash = 1
 	// The step fails, and is in doubt: it may have had an effect.
 	OnCrash_ON_CRASH_FAIL OnCrash = 2
@@ -1150,7 +1150,9 @@ type StepDefaults struct {
 	// Headers that are added to each `http` step, by name.
 	Headers map[string]string `protobuf:"bytes,8,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Allows addresses of private networks in each `http` step, query of a gate or guard, and sink of an `emit`. A step can't turn this off.
-	AllowPrivate  bool `protobuf:"varint,9,opt,name=allow_private,json=allowPrivate,proto3" json:"allow_private,omitempty"`
+	AllowPrivate bool `protobuf:"varint,9,opt,name=allow_private,json=allowPrivate,proto3" json:"allow_private,omitempty"`
+	// The `on_crash` of each `task` and `http`, except for steps with `read_only`. Since format 6.
+	OnCrash       OnCrash `protobuf:"varint,10,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1246,6 +1248,13 @@ func (x *StepDefaults) GetAllowPrivate() bool {
 		return x.AllowPrivate
 	}
 	return false
+}
+
+func (x *StepDefaults) GetOnCrash() OnCrash {
+	if x != nil {
+		return x.OnCrash
+	}
+	return OnCrash_ON_CRASH_UNSPECIFIED
 }
 
 // Expect sets the time by which a run should be done. If several fields are set, the earliest time counts.
@@ -2422,7 +2431,11 @@ type TaskStep struct {
 	// How many of a worker's slots the task takes, from 1 to 1000. A worker has as many slots as its `--concurrency`. Default: 1. Since format 4.
 	Slots *uint32 `protobuf:"varint,6,opt,name=slots,proto3,oneof" json:"slots,omitempty"`
 	// The workflows that a durable function may start as child runs. Since format 5.
-	Children      []string `protobuf:"bytes,7,rep,name=children,proto3" json:"children,omitempty"`
+	Children []string `protobuf:"bytes,7,rep,name=children,proto3" json:"children,omitempty"`
+	// What to do if the worker is lost, or gives the task back. With `fail`, the task is executed at most once: `retry` applies only to failures that report that nothing was done. Default: retry. Since format 6.
+	OnCrash OnCrash `protobuf:"varint,8,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
+	// How long an attempt may take to stop after a cancellation or a timeout, at most 1h. Default: the setting `cancel_grace`, which after a timeout only commands and containers get. Since format 6.
+	CancelGrace   *durationpb.Duration `protobuf:"bytes,20,opt,name=cancel_grace,json=cancelGrace,proto3" json:"cancel_grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2502,6 +2515,20 @@ func (x *TaskStep) GetSlots() uint32 {
 func (x *TaskStep) GetChildren() []string {
 	if x != nil {
 		return x.Children
+	}
+	return nil
+}
+
+func (x *TaskStep) GetOnCrash() OnCrash {
+	if x != nil {
+		return x.OnCrash
+	}
+	return OnCrash_ON_CRASH_UNSPECIFIED
+}
+
+func (x *TaskStep) GetCancelGrace() *durationpb.Duration {
+	if x != nil {
+		return x.CancelGrace
 	}
 	return nil
 }
@@ -6122,7 +6149,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vshared_with\x18\x04 \x03(\tR\n" +
 	"sharedWith\x12\x1f\n" +
 	"\vcopied_from\x18\x05 \x01(\tR\n" +
-	"copiedFrom\"\xb6\x04\n" +
+	"copiedFrom\"\xe5\x04\n" +
 	"\fStepDefaults\x12,\n" +
 	"\x05retry\x18\x01 \x01(\v2\x16.quorus.v1.RetryPolicyR\x05retry\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12B\n" +
@@ -6132,7 +6159,9 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x04task\x18\x06 \x01(\v2\x13.quorus.v1.TaskStepR\x04task\x12'\n" +
 	"\x04exec\x18\a \x01(\v2\x13.quorus.v1.TemplateR\x04exec\x12>\n" +
 	"\aheaders\x18\b \x03(\v2$.quorus.v1.StepDefaults.HeadersEntryR\aheaders\x12#\n" +
-	"\rallow_private\x18\t \x01(\bR\fallowPrivate\x1a:\n" +
+	"\rallow_private\x18\t \x01(\bR\fallowPrivate\x12-\n" +
+	"\bon_crash\x18\n" +
+	" \x01(\x0e2\x12.quorus.v1.OnCrashR\aonCrash\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
@@ -6237,7 +6266,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
-	"\x04kind\"\xb8\x02\n" +
+	"\x04kind\"\xa5\x03\n" +
 	"\bTaskStep\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +
@@ -6245,7 +6274,9 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\tselectors\x18\x04 \x03(\v2\".quorus.v1.TaskStep.SelectorsEntryR\tselectors\x12%\n" +
 	"\x05pools\x18\x05 \x03(\v2\x0f.quorus.v1.PoolR\x05pools\x12\x19\n" +
 	"\x05slots\x18\x06 \x01(\rH\x00R\x05slots\x88\x01\x01\x12\x1a\n" +
-	"\bchildren\x18\a \x03(\tR\bchildren\x1a<\n" +
+	"\bchildren\x18\a \x03(\tR\bchildren\x12-\n" +
+	"\bon_crash\x18\b \x01(\x0e2\x12.quorus.v1.OnCrashR\aonCrash\x12<\n" +
+	"\fcancel_grace\x18\x14 \x01(\v2\x19.google.protobuf.DurationR\vcancelGrace\x1a<\n" +
 	"\x0eSelectorsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
@@ -6735,150 +6766,153 @@ var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	27,  // 29: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
 	20,  // 30: quorus.v1.StepDefaults.exec:type_name -> quorus.v1.Template
 	76,  // 31: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
-	87,  // 32: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
-	2,   // 33: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
-	87,  // 34: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
-	3,   // 35: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
-	11,  // 36: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
-	24,  // 37: quorus.v1.Step.needs:type_name -> quorus.v1.Need
-	20,  // 38: quorus.v1.Step.with:type_name -> quorus.v1.Template
-	50,  // 39: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 40: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
-	87,  // 41: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	87,  // 42: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
-	87,  // 43: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
-	77,  // 44: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
-	5,   // 45: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
-	25,  // 46: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
-	26,  // 47: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
-	21,  // 48: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
-	78,  // 49: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
-	27,  // 50: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
-	29,  // 51: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
-	20,  // 52: quorus.v1.Step.set:type_name -> quorus.v1.Template
-	30,  // 53: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
-	35,  // 54: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
-	36,  // 55: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
-	37,  // 56: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
-	41,  // 57: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
-	43,  // 58: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
-	44,  // 59: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
-	45,  // 60: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
-	46,  // 61: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
-	49,  // 62: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
-	23,  // 63: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
-	16,  // 64: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
-	4,   // 65: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
-	20,  // 66: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
-	50,  // 67: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 68: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
-	87,  // 69: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
-	87,  // 70: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
-	87,  // 71: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
-	79,  // 72: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
-	27,  // 73: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
-	30,  // 74: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
-	37,  // 75: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
-	46,  // 76: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
-	80,  // 77: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
-	28,  // 78: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
-	87,  // 79: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
-	87,  // 80: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
-	87,  // 81: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
-	81,  // 82: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
-	20,  // 83: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
-	6,   // 84: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
-	20,  // 85: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
-	20,  // 86: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
-	31,  // 87: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
-	32,  // 88: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
-	33,  // 89: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
-	34,  // 90: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
-	82,  // 91: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
-	39,  // 92: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 93: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
-	83,  // 94: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
-	87,  // 95: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
-	87,  // 96: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
-	7,   // 97: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
-	39,  // 98: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 99: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
-	84,  // 100: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
-	85,  // 101: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
-	22,  // 102: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
-	20,  // 103: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
-	42,  // 104: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
-	37,  // 105: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
-	87,  // 106: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
-	20,  // 107: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
-	22,  // 108: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
-	87,  // 109: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
-	8,   // 110: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
-	20,  // 111: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
-	22,  // 112: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
-	87,  // 113: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
-	20,  // 114: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
-	20,  // 115: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
-	20,  // 116: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
-	9,   // 117: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
-	20,  // 118: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
-	20,  // 119: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
-	47,  // 120: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
-	48,  // 121: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
-	86,  // 122: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
-	20,  // 123: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
-	87,  // 124: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
-	87,  // 125: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
-	10,  // 126: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
-	12,  // 127: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
-	88,  // 128: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
-	89,  // 129: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
-	90,  // 130: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
-	12,  // 131: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 132: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
-	89,  // 133: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	52,  // 134: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	68,  // 135: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	52,  // 136: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	52,  // 137: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
-	89,  // 138: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	68,  // 139: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	89,  // 140: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	89,  // 141: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	12,  // 142: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 143: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
-	91,  // 144: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
-	67,  // 145: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
-	68,  // 146: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
-	50,  // 147: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 148: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
-	87,  // 149: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
-	52,  // 150: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
-	21,  // 151: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
-	21,  // 152: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
-	15,  // 153: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
-	38,  // 154: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
-	53,  // 155: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
-	55,  // 156: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
-	57,  // 157: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
-	69,  // 158: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
-	59,  // 159: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
-	65,  // 160: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
-	61,  // 161: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
-	63,  // 162: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
-	54,  // 163: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
-	56,  // 164: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
-	58,  // 165: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
-	70,  // 166: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
-	60,  // 167: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
-	66,  // 168: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
-	62,  // 169: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
-	64,  // 170: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
-	163, // [163:171] is the sub-list for method output_type
-	155, // [155:163] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	6,   // 32: quorus.v1.StepDefaults.on_crash:type_name -> quorus.v1.OnCrash
+	87,  // 33: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
+	2,   // 34: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
+	87,  // 35: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
+	3,   // 36: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
+	11,  // 37: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
+	24,  // 38: quorus.v1.Step.needs:type_name -> quorus.v1.Need
+	20,  // 39: quorus.v1.Step.with:type_name -> quorus.v1.Template
+	50,  // 40: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 41: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
+	87,  // 42: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	87,  // 43: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
+	87,  // 44: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
+	77,  // 45: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
+	5,   // 46: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
+	25,  // 47: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
+	26,  // 48: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
+	21,  // 49: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
+	78,  // 50: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
+	27,  // 51: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
+	29,  // 52: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
+	20,  // 53: quorus.v1.Step.set:type_name -> quorus.v1.Template
+	30,  // 54: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
+	35,  // 55: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
+	36,  // 56: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
+	37,  // 57: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
+	41,  // 58: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
+	43,  // 59: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
+	44,  // 60: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
+	45,  // 61: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
+	46,  // 62: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
+	49,  // 63: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
+	23,  // 64: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
+	16,  // 65: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
+	4,   // 66: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
+	20,  // 67: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
+	50,  // 68: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 69: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
+	87,  // 70: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
+	87,  // 71: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
+	87,  // 72: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
+	79,  // 73: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
+	27,  // 74: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
+	30,  // 75: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
+	37,  // 76: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
+	46,  // 77: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
+	80,  // 78: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
+	28,  // 79: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
+	6,   // 80: quorus.v1.TaskStep.on_crash:type_name -> quorus.v1.OnCrash
+	87,  // 81: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
+	87,  // 82: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
+	87,  // 83: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
+	87,  // 84: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
+	81,  // 85: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
+	20,  // 86: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
+	6,   // 87: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
+	20,  // 88: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
+	20,  // 89: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
+	31,  // 90: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
+	32,  // 91: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
+	33,  // 92: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
+	34,  // 93: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
+	82,  // 94: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
+	39,  // 95: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 96: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
+	83,  // 97: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
+	87,  // 98: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
+	87,  // 99: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
+	7,   // 100: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
+	39,  // 101: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 102: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
+	84,  // 103: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
+	85,  // 104: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
+	22,  // 105: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
+	20,  // 106: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
+	42,  // 107: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
+	37,  // 108: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
+	87,  // 109: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
+	20,  // 110: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
+	22,  // 111: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
+	87,  // 112: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
+	8,   // 113: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
+	20,  // 114: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
+	22,  // 115: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
+	87,  // 116: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
+	20,  // 117: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
+	20,  // 118: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
+	20,  // 119: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
+	9,   // 120: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
+	20,  // 121: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
+	20,  // 122: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
+	47,  // 123: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
+	48,  // 124: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
+	86,  // 125: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
+	20,  // 126: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
+	87,  // 127: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
+	87,  // 128: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
+	10,  // 129: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
+	12,  // 130: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
+	88,  // 131: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
+	89,  // 132: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
+	90,  // 133: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
+	12,  // 134: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 135: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
+	89,  // 136: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	52,  // 137: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	68,  // 138: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	52,  // 139: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	52,  // 140: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
+	89,  // 141: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	68,  // 142: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	89,  // 143: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	89,  // 144: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	12,  // 145: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 146: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
+	91,  // 147: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
+	67,  // 148: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
+	68,  // 149: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
+	50,  // 150: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 151: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
+	87,  // 152: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
+	52,  // 153: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
+	21,  // 154: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
+	21,  // 155: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
+	15,  // 156: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
+	38,  // 157: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
+	53,  // 158: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
+	55,  // 159: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
+	57,  // 160: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
+	69,  // 161: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
+	59,  // 162: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
+	65,  // 163: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
+	61,  // 164: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
+	63,  // 165: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
+	54,  // 166: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
+	56,  // 167: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
+	58,  // 168: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
+	70,  // 169: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
+	60,  // 170: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
+	66,  // 171: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
+	62,  // 172: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
+	64,  // 173: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
+	166, // [166:174] is the sub-list for method output_type
+	158, // [158:166] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_workflow_proto_init() }
