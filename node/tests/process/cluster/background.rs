@@ -85,6 +85,7 @@ impl World {
 async fn each_restartable_task_of_a_running_node_comes_back() {
     let nobody = format!("http://127.0.0.1:{}", reserved_port());
     let world = World::start(1, &[("QUORUS_ATTENTION_URL", &nobody), ("QUORUS_OTLP_ENDPOINT", &nobody)]).await;
+    std::fs::create_dir(world.folder.path().join("backup")).unwrap();
     command(&world.cluster, &["backup", "start", "--to", &format!("file://{}/backup", world.folder.path().display())]);
     let elsewhere = [&AT_START[..], &WITH_CREDENTIALS, &WITH_OTHER_NODES, &["archiver"]].concat();
     // The end of `backup` would stop an archiver that waits for its restart.
@@ -116,12 +117,16 @@ async fn the_tasks_of_a_start_come_back_and_an_orderly_stop_is_no_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_each_vital_task_stops_the_node_which_says_why() {
-    let mut world = World::start(1, &[]).await;
-    world.cluster.kill(1);
-    for name in VITAL.iter().filter(|name| **name != VITAL_WITH_OTHER_NODES) {
-        world.stops_without(name, PANIC, VITAL_THREADS.contains(name)).await;
-        world.stops_without(name, RETURN, true).await;
-    }
+    // A node mostly waits while it starts, so several of them share the kinds.
+    let shares = VITAL.chunks(8).map(async |names| {
+        let mut world = World::start(1, &[]).await;
+        world.cluster.kill(1);
+        for name in names.iter().filter(|name| **name != VITAL_WITH_OTHER_NODES) {
+            world.stops_without(name, PANIC, VITAL_THREADS.contains(name)).await;
+            world.stops_without(name, RETURN, true).await;
+        }
+    });
+    futures::future::join_all(shares).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
