@@ -80,7 +80,8 @@ async fn a_single_node_removes_damaged_runs_and_erases_them_after_a_restart() {
     ended_run(&client, "later", 64).await;
 
     cluster.set("QUORUS_RETENTION", "1s");
-    restart(&mut cluster, 1).await;
+    assert!(cluster.stop(1));
+    cluster.restart(1);
     // The node stops by itself once no row needs the damaged file.
     let log = cluster.gave_up(1).await;
     assert!(log.contains("its rows are not needed any more"), "{log}");
