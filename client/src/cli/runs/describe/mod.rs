@@ -235,7 +235,8 @@ fn detail(run: &Run, step: &StepState) -> String {
     if !step.usage.is_empty() {
         add(format!("used {}", usage(&step.usage)));
     }
-    cut(&text, 120)
+    // A long failure must not hide the doubt.
+    if step.in_doubt && text.chars().count() > 120 { format!("in doubt; {}", cut(&text, 110)) } else { cut(&text, 120) }
 }
 
 /// What a waiting step waits for.
