@@ -88,6 +88,8 @@ pub(super) async fn run(upkeep: &Upkeep) {
         Err(error) => tracing::error!(error, "the removed data are not erased"),
     }
     upkeep.erasure.0.send_modify(|state| state.result = (state.request_count == request).then_some(result));
+    // The runtime may have ended while the disk blocked. Then the task must end here, because a timer would panic.
+    tokio::task::yield_now().await;
 }
 
 async fn erase(upkeep: &Upkeep) -> Result<Replicas, String> {

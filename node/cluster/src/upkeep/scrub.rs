@@ -110,8 +110,9 @@ pub(super) async fn run(upkeep: &Upkeep, progress: &mut Progress) {
 
 /// Reads a piece. If that fails, the repair begins.
 pub(super) async fn read(upkeep: &Upkeep, position: &Position) -> Piece {
-    tokio::task::yield_now().await;
     let (piece, table) = (position.read(&*upkeep.disk), position.table);
+    // The runtime may have ended during the read. Then the task must end here, because a timer would panic.
+    tokio::task::yield_now().await;
     metrics::counter!(names::SCRUB_BYTES).increment(piece.bytes);
     let Some(error) = &piece.error else { return piece };
     metrics::counter!(names::SCRUB_FAILURES).increment(1);
