@@ -25,7 +25,7 @@ async fn the_pause_grows_and_only_the_own_node_shows_the_task_until_it_has_recov
         })
     });
     let mut last = started.recv().await.unwrap();
-    for (after_ms, failing) in [(100, ""), (200, ""), (400, "polls"), (1_000_100, "")] {
+    for (after_ms, failing) in [(100, ""), (200, "polls"), (400, "polls"), (1_000_100, "")] {
         let now = started.recv().await.unwrap();
         assert_eq!(((now - last).as_millis(), tasks.failing().concat().as_str()), (after_ms, failing));
         assert!(other.failing().is_empty());
