@@ -34,6 +34,7 @@ const LEASE: &str = "10s";
 const ENDS: &str = include_str!("../../golden/ends.txt");
 const ENDS_SINCE_4: &str = include_str!("../../golden/ends-since-4.txt");
 const ENDS_SINCE_5: &str = include_str!("../../golden/ends-since-5.txt");
+const ENDS_SINCE_6: &str = include_str!("../../golden/ends-since-6.txt");
 
 /// Commands of people, for the runs that wait for them.
 const ACTS: &[&str] = &[
@@ -115,6 +116,11 @@ async fn data_of_format_5_is_read_as_it_was_written_and_its_runs_go_on_to_their_
     let listed = ask(&cluster, "audit list --since 36500d --object timer").unwrap();
     assert!(listed.to_string().contains("AnnotateRun"), "{listed}");
     assert_eq!(ask(&cluster, "audit verify").unwrap()["valid"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_6_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
+    goes_on("format-6.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5, ENDS_SINCE_6]).await;
 }
 
 /// Opens an archive, compares all answers with the recorded ones, and executes the runs.
