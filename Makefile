@@ -17,7 +17,7 @@ PROGRAMS = $(call programs,$(PROFILE))
 
 .PHONY: help
 help: ## This list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: setup
 setup: ## Install what the build needs (idempotent; says what is missing when it can't)
@@ -65,6 +65,11 @@ fuzz: setup ## Fuzz each parser for a minute (SECONDS_EACH=300, ONLY=cron, JOBS=
 .PHONY: test
 test: setup ## All tests, those of the libraries included (ONLY=golden for Rust tests whose names contain it; ONLY=python)
 	@scripts/test.sh $(ONLY)
+
+.PHONY: test-last-release
+test-last-release: setup ## The library tests and examples of the last release, unchanged, with today's code (ONLY=python)
+	$(CARGO) build $(WORKSPACE) --bins
+	@scripts/last-release.sh $(ONLY)
 
 .PHONY: test-libraries
 test-libraries: setup ## The long checks of the libraries and the HTTP API: default leases, game days with each library's workers
