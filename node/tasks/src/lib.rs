@@ -17,5 +17,5 @@ mod start;
 mod tests;
 
 pub use kind::{RESTARTABLE, Restartable, SHARD_ACTORS, VITAL, Vital};
-pub use record::{FAILURES_METRIC, Failure, PlannedEnd, Tasks, failing_sentence};
+pub use record::{Failure, PlannedEnd, Tasks, failing_sentence};
 pub use start::short;

@@ -14,8 +14,6 @@ use tokio::{
 
 use crate::Restartable;
 
-/// The counter of failures, with the label `name`.
-pub const FAILURES_METRIC: &str = "quorus_background_task_failures_total";
 /// A kind keeps failing if it has failed this often within `FAILING_WITHIN`.
 const FAILING_FROM: usize = 3;
 const FAILING_WITHIN: Duration = Duration::from_secs(600);
@@ -57,6 +55,10 @@ pub enum PlannedEnd {
 pub fn failing_sentence(name: &str) -> String {
     let minutes = FAILING_WITHIN.as_secs() / 60;
     format!("the background task {name} has failed at least {FAILING_FROM} times in the last {minutes} minutes: see the node's log")
+}
+
+pub(crate) fn count_in_metric(name: &'static str) {
+    metrics::counter!("quorus_background_task_failures_total", "name" => name).increment(1);
 }
 
 impl Tasks {
@@ -111,7 +113,7 @@ impl Tasks {
 
     /// Records the failure of something that has a supervisor of its own.
     pub fn note_failure(&self, name: &'static str) {
-        metrics::counter!(FAILURES_METRIC, "name" => name).increment(1);
+        count_in_metric(name);
         let mut failures = self.0.failures.lock();
         let times = failures.entry(name).or_default();
         if times.len() == FAILING_FROM {

@@ -13,7 +13,7 @@ use quorus_rules::Backoff;
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{FAILURES_METRIC, Failure, PlannedEnd, Restartable, Tasks, Vital};
+use crate::{Failure, PlannedEnd, Restartable, Tasks, Vital, record::count_in_metric};
 
 /// The pause before a restart doubles from the first to the longest one.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ pub fn short<T: Send + 'static>(name: &'static str, work: impl Future<Output = T
 
 fn short_panicked(name: &'static str, panic: Box<dyn Any + Send>) -> ! {
     tracing::error!("the short task {name} panicked");
-    metrics::counter!(FAILURES_METRIC, "name" => name).increment(1);
+    count_in_metric(name);
     resume_unwind(panic)
 }
 

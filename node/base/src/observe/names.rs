@@ -127,7 +127,7 @@ pub const DISK_DELAY: &str = "quorus_disk_delay_seconds";
 /// Nodes that are alive, but that this one can't call.
 pub const UNREACHABLE_NODES: &str = "quorus_unreachable_nodes";
 /// Panics and early returns of background tasks.
-pub const BACKGROUND_FAILURES: &str = quorus_tasks::FAILURES_METRIC;
+pub const BACKGROUND_FAILURES: &str = "quorus_background_task_failures_total";
 /// Kinds of background tasks that keep failing.
 pub const BACKGROUND_FAILING: &str = "quorus_background_tasks_failing";
 /// CPU time of the process.

@@ -85,11 +85,11 @@ mod tests {
 
     #[test]
     fn every_registered_node_must_read_the_next_format() {
-        let ready = Progress::of(&cluster(Format::V1), |node| reads(&[1, 2, 3, 4, 5], DAY * u32::try_from(node).unwrap()));
+        let ready = Progress::of(&cluster(Format::V1), |node| reads(&[1, 2, 3, 4, 5, 6], DAY * u32::try_from(node).unwrap()));
         assert_eq!((ready.possible(), ready.settled_for), (Some(Format::NEWEST), DAY), "the youngest counts");
 
         let blocked = Progress::of(&cluster(Format::V1), |node| match node {
-            1 => reads(&[1, 2, 3, 4, 5], DAY),
+            1 => reads(&[1, 2, 3, 4, 5, 6], DAY),
             2 => reads(&[], Duration::ZERO),
             _ => None,
         });

@@ -83,7 +83,8 @@ fn the_reasons_of_skipped_firings_are_those_that_are_recorded() {
 fn the_exit_codes_are_those_of_the_command_line() {
     let table = section("errors.md", "## Exit codes of `quorus`");
     let manual = rows(&table).skip(1).map(|cells| cells[0].to_owned()).collect();
-    assert_same(&manual, &values(|constant| constant.module == "exit_code" || constant.name == "INTERRUPTED"));
+    let codes = values(|constant| constant.module == "exit_code" || (constant.name == "INTERRUPTED" && !is_failure_type(constant.value)));
+    assert_same(&manual, &codes);
 }
 
 #[test]
