@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::{
-    metrics,
+    metrics, names,
     readiness::{Readiness, Verdict},
 };
 use crate::{
@@ -193,7 +193,7 @@ fn short(verdict: &Verdict) -> String {
 }
 
 async fn render(State(shared): State<Shared>, head: Parts) -> Response {
-    ::metrics::gauge!(super::names::BACKGROUND_FAILING).set(shared.readiness.tasks.failing().len() as f64);
+    ::metrics::gauge!(names::BACKGROUND_FAILING).set(shared.readiness.tasks.failing().len() as f64);
     match shared.guard.admits(Shown::Metrics, &head).await {
         Ok(()) => ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], metrics::render(&shared.metrics)).into_response(),
         Err(refusal) => refused(&refusal),
