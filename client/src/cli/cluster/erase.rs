@@ -20,8 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Where the data of a removed run may still be.
-const NOT_COVERED: [&str; 5] = [
+const NOT_COVERED: [&str; 6] = [
     "backups, exported runs, copies of data folders, and the disks of nodes that have left",
+    "the keys of concurrency and of limits, and the texts of deleted workflows",
     "the logs and files of steps, audit logs, the logs of nodes, and traces",
     "values that other runs, definitions or pending events and notifications still have",
     "run ids, which stay for at least seven days with the ids of their requests",
