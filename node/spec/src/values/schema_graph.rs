@@ -9,7 +9,9 @@ use std::{
 
 use serde_json::Value;
 
-/// Maximum depth of a new schema.
+/// Maximum depth of a new schema. With types that refer to each other, one path can lead through all of them.
+pub(super) const PATH_PARTS_MAX: usize = 4_000;
+/// Maximum depth of the parts of a new schema that apply to one value.
 const LEVELS_MAX: usize = 200;
 /// Maximum number of parts of a new schema that apply to one value.
 const PARTS_MAX: usize = 100_000;
@@ -19,6 +21,8 @@ const LOOKUPS_MAX: usize = 1_000_000;
 /// A part of a schema. It names others by their index.
 #[derive(Debug, Default)]
 pub(super) struct Part {
+    /// Where the part was in memory when the graph was made.
+    address: usize,
     /// These apply to the same value.
     pub(super) included: Vec<usize>,
     pub(super) by_key: BTreeMap<String, usize>,
@@ -37,8 +41,8 @@ pub(super) struct Part {
 pub(super) struct Graph {
     /// The first one is the whole schema.
     pub(super) parts: Vec<Part>,
-    /// The number of different regular expressions.
-    pub(super) pattern_count: usize,
+    /// The different regular expressions, each with a part that has it.
+    pub(super) patterns: Vec<(String, usize)>,
     /// True with `anyOf` or `oneOf`. Their violation has those of all branches, each with a copy of the value.
     pub(super) has_branches: bool,
     lookups: usize,
@@ -53,38 +57,69 @@ impl Graph {
         while let Some(&schema) = builder.found.get(parts.len()) {
             parts.push(builder.part(schema));
         }
-        Self { parts, pattern_count: builder.patterns.len(), has_branches: builder.has_branches, lookups: builder.lookups }
+        let patterns = builder.patterns.iter().map(|(pattern, index)| ((*pattern).to_owned(), *index)).collect();
+        Self { parts, patterns, has_branches: builder.has_branches, lookups: builder.lookups }
     }
 
-    /// Refuses a schema that is too deep or too large to compile.
-    pub(super) fn check_size(&self) -> Result<(), String> {
+    /// The JSON pointer of a part. `root` is the value that the graph was made of.
+    pub(super) fn pointer(&self, root: &Value, index: usize) -> String {
+        pointer_to(root, self.parts[index].address).unwrap_or_default()
+    }
+
+    /// Refuses a schema that is too deep or too large to compile. The error has the part at which that was found.
+    pub(super) fn check_size(&self) -> Result<(), (usize, String)> {
         if self.lookups > LOOKUPS_MAX {
-            return Err("it has too many references for so many parts with an `$id`".to_owned());
+            return Err((0, "it has too many references for so many parts with an `$id`".to_owned()));
         }
-        self.measure(0, 1, &mut vec![None; self.parts.len()]).map(drop)
+        self.measure(0, 1, 1, &mut vec![None; self.parts.len()]).map(drop)
     }
 
-    /// Returns the levels of a part, and how many parts it applies to its value. A recursion counts once.
-    fn measure(&self, index: usize, depth: usize, known: &mut [Option<(usize, usize)>]) -> Result<(usize, usize), String> {
-        if depth + known[index].map_or(0, |(below, _)| below) > LEVELS_MAX {
-            return Err(format!("with its references followed, it is nested more than {LEVELS_MAX} deep"));
+    /// `path` parts lead here, and the last `level` of them apply to the same value. A recursion counts once.
+    fn measure(&self, index: usize, path: usize, level: usize, known: &mut [Option<Size>]) -> Result<Size, (usize, String)> {
+        let mut size = known[index].unwrap_or(Size { path: 0, levels: 0, parts: 1 });
+        for (depth, most) in [(level + size.levels, LEVELS_MAX), (path + size.path, PATH_PARTS_MAX)] {
+            if depth > most {
+                return Err((index, format!("with its references followed, it is nested more than {most} deep")));
+            }
         }
-        if let Some(measured) = known[index] {
-            return Ok(measured);
+        if known[index].is_some() {
+            return Ok(size);
         }
-        let (part, mut below, mut count) = (&self.parts[index], 0, 1);
-        known[index] = Some((below, count));
-        let all = part.included.iter().chain(part.by_key.values()).chain(&part.by_position).chain(&part.for_all).chain(&part.defined);
-        for (position, inner) in all.enumerate() {
-            let (levels, parts) = self.measure(*inner, depth + 1, known)?;
-            below = below.max(levels + 1);
-            count += if position < part.included.len() { parts } else { 0 };
+        known[index] = Some(size);
+        let part = &self.parts[index];
+        for inner in &part.included {
+            let inner = self.measure(*inner, path + 1, level + 1, known)?;
+            size = Size { path: size.path.max(inner.path + 1), levels: size.levels.max(inner.levels + 1), parts: size.parts + inner.parts };
         }
-        if count > PARTS_MAX {
-            return Err(format!("with its references followed, it has more than {PARTS_MAX} parts for one value"));
+        if size.parts > PARTS_MAX {
+            return Err((index, format!("with its references followed, it has more than {PARTS_MAX} parts for one value")));
         }
-        known[index] = Some((below, count));
-        Ok((below, count))
+        for inner in part.by_key.values().chain(&part.by_position).chain(&part.for_all).chain(&part.defined) {
+            size.path = size.path.max(self.measure(*inner, path + 1, 1, known)?.path + 1);
+        }
+        known[index] = Some(size);
+        Ok(size)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Size {
+    /// The longest path below a part.
+    path: usize,
+    /// The longest one that stays at the same value.
+    levels: usize,
+    /// How many parts apply to that value.
+    parts: usize,
+}
+
+fn pointer_to(value: &Value, address: usize) -> Option<String> {
+    match value {
+        _ if ptr::from_ref(value).addr() == address => Some(String::new()),
+        Value::Object(members) => members.iter().find_map(|(key, member)| {
+            pointer_to(member, address).map(|rest| format!("/{}{rest}", key.replace('~', "~0").replace('/', "~1")))
+        }),
+        Value::Array(all) => all.iter().enumerate().find_map(|(at, one)| pointer_to(one, address).map(|rest| format!("/{at}{rest}"))),
+        _ => None,
     }
 }
 
@@ -95,7 +130,7 @@ struct Builder<'s> {
     /// The parts that a pointer can begin at, each after the last segment of its id.
     resources: Vec<(&'s str, &'s Value)>,
     anchors: BTreeMap<&'s str, Vec<&'s Value>>,
-    patterns: BTreeSet<&'s str>,
+    patterns: BTreeMap<&'s str, usize>,
     has_branches: bool,
     lookups: usize,
 }
@@ -138,7 +173,8 @@ impl<'s> Builder<'s> {
     }
 
     fn part(&mut self, schema: &'s Value) -> Part {
-        let mut part = Part::default();
+        let index = self.index(schema);
+        let mut part = Part { address: ptr::from_ref(schema).addr(), ..Part::default() };
         for (keyword, value) in schema.as_object().into_iter().flatten() {
             match (keyword.as_str(), value) {
                 ("$ref" | "$dynamicRef" | "$recursiveRef", Value::String(reference)) => part.included.extend(self.targets(reference)),
@@ -152,14 +188,14 @@ impl<'s> Builder<'s> {
                 ("properties", Value::Object(all)) => part.by_key.extend(all.iter().map(|(key, one)| (key.clone(), self.index(one)))),
                 ("prefixItems" | "items", Value::Array(all)) => part.by_position.extend(all.iter().map(|one| self.index(one))),
                 ("patternProperties", Value::Object(all)) => {
-                    self.patterns.extend(all.keys().map(String::as_str));
+                    self.patterns.extend(all.keys().map(|pattern| (pattern.as_str(), index)));
                     part.for_all.extend(all.values().map(|one| self.index(one)));
                 }
                 ("items" | "additionalItems" | "unevaluatedItems" | "contains", _)
                 | ("additionalProperties" | "unevaluatedProperties" | "propertyNames", _) => part.for_all.push(self.index(value)),
                 ("enum" | "const" | "required" | "dependentRequired", _) => part.listed_bytes += value.to_string().len(),
                 ("pattern" | "format" | "minLength" | "maxLength" | "uniqueItems", _) => {
-                    self.patterns.extend(value.as_str().filter(|_| keyword == "pattern"));
+                    self.patterns.extend(value.as_str().filter(|_| keyword == "pattern").map(|pattern| (pattern, index)));
                     part.reads_all = true;
                 }
                 _ => {}

@@ -1,11 +1,13 @@
 //! Checks values against the JSON Schemas of a definition: inputs of runs and payloads of signals.
 
-use jsonschema::{PatternOptions, ValidationError, Validator};
-use serde_json::Value;
+use std::{panic, thread};
+
+use jsonschema::{PatternOptions, ValidationError, Validator, error::ValidationErrorKind};
+use serde_json::{Value, json};
 
 use super::{
     schema_cost::{ROUNDS_MAX, can_decide, can_list},
-    schema_graph::Graph,
+    schema_graph::{Graph, PATH_PARTS_MAX},
 };
 use crate::workflow::size::Age;
 
@@ -13,8 +15,12 @@ use crate::workflow::size::Age;
 const VIOLATIONS_MAX: usize = 20;
 /// Maximum size of a compiled regular expression.
 const PATTERN_BYTES_MAX: usize = 10 * 1024 * 1024;
-/// The regular expressions of a new schema have equal shares of this.
+/// Maximum size of all regular expressions of a new schema.
 const PATTERNS_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The compiler follows references by recursion. A schema with more parts than this gets a stack of its own.
+const FEW_PARTS: usize = 100;
+/// Enough for the deepest schema in a build that is not optimised. Only the pages that are used take memory.
+const STACK_BYTES: usize = PATH_PARTS_MAX * 64 * 1024;
 
 /// A compiled JSON Schema (draft 2020-12 by default). References may only lead to other parts of
 /// the same schema.
@@ -48,22 +54,17 @@ impl Schema {
         if !schema.is_object() && !schema.is_boolean() {
             return Err("a schema is a mapping".to_owned());
         }
-        let (graph, mut pattern_bytes) = (Graph::of(schema), PATTERN_BYTES_MAX);
-        if age == Age::New {
-            graph.check_size()?;
-            pattern_bytes = pattern_bytes.min(PATTERNS_BYTES_MAX / graph.pattern_count.max(1) / sharing.max(1));
-        }
-        // Use a regex engine that needs only linear time.
-        let options = jsonschema::options().with_pattern_options(PatternOptions::regex().size_limit(pattern_bytes));
-        options.build(schema).map(|validator| Self { validator, graph }).map_err(|error| {
-            let why = format!("{}{}", at(error.instance_path().as_str()), error.masked_with("it"));
-            if pattern_bytes < PATTERN_BYTES_MAX && matches!(error.kind(), jsonschema::error::ValidationErrorKind::Format { .. }) {
-                return format!(
-                    "{why}, or it needs more than its share of {pattern_bytes} bytes; write `maxLength` in place of a large count"
-                );
-            }
-            why
-        })
+        let graph = Graph::of(schema);
+        let work = || validator_of(schema, &graph, age, PATTERNS_BYTES_MAX / sharing.max(1));
+        let validator = if graph.parts.len() <= FEW_PARTS {
+            work()
+        } else {
+            thread::scope(|scope| match thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work) {
+                Ok(compiler) => compiler.join().unwrap_or_else(|cause| panic::resume_unwind(cause)),
+                Err(error) => Err(format!("no thread could be started to compile it: {error}")),
+            })
+        };
+        Ok(Self { validator: validator?, graph })
     }
 
     /// Returns the parts of `value` that violate the schema, up to a maximum number. A last entry then says that there are more.
@@ -95,6 +96,50 @@ impl Schema {
         }
         violations
     }
+}
+
+/// `budget` is the size that all regular expressions of a new schema may have.
+fn validator_of(schema: &Value, graph: &Graph, age: Age, budget: usize) -> Result<Validator, String> {
+    let placed = |(index, why): (usize, String)| format!("{}{why}", at(&graph.pointer(schema, index)));
+    let mut share = PATTERN_BYTES_MAX;
+    if age == Age::New {
+        graph.check_size().map_err(placed)?;
+        share = share.min(budget / graph.patterns.len().max(1));
+    }
+    // If each regular expression fits into an equal share, none has to be measured.
+    let mut built = build(schema, share);
+    if share < PATTERN_BYTES_MAX && built.as_ref().is_err_and(|error| matches!(error.kind(), ValidationErrorKind::Format { .. })) {
+        check_patterns(graph, budget).map_err(placed)?;
+        built = build(schema, PATTERN_BYTES_MAX);
+    }
+    built.map_err(|error| format!("{}{}", at(error.instance_path().as_str()), error.masked_with("it")))
+}
+
+fn build(schema: &Value, pattern_bytes: usize) -> Result<Validator, Box<ValidationError<'static>>> {
+    // Use a regex engine that needs only linear time.
+    jsonschema::options().with_pattern_options(PatternOptions::regex().size_limit(pattern_bytes)).build(schema).map_err(Box::new)
+}
+
+/// The engine does not tell the size of a regular expression. So its limit is doubled until it fits.
+fn check_patterns(graph: &Graph, budget: usize) -> Result<(), (usize, String)> {
+    const REMEDY: &str = "write `maxLength` in place of a large count";
+    let (mut total, mut largest) = (0_usize, (0_usize, 0_usize));
+    for (pattern, index) in &graph.patterns {
+        let alone = json!({"pattern": pattern});
+        let mut limits = (0..=10_u32).rev().map(|halvings| PATTERN_BYTES_MAX >> halvings);
+        let Some(bytes) = limits.find(|bytes| build(&alone, *bytes).is_ok()) else {
+            return Err((
+                *index,
+                format!("the pattern is not valid, or needs more than {PATTERN_BYTES_MAX} bytes; in that case, {REMEDY}"),
+            ));
+        };
+        total += bytes;
+        largest = largest.max((bytes, *index));
+        if total > budget {
+            return Err((largest.1, format!("this pattern and the others need more than {budget} bytes together; {REMEDY}")));
+        }
+    }
+    Ok(())
 }
 
 fn at(pointer: &str) -> String {
@@ -141,6 +186,18 @@ mod tests {
         assert_eq!(found.len(), 4, "{found:?}");
         assert!(paths.contains(&".regions[1]") && paths.contains(&".n") && paths.contains(&""), "{found:?}");
         assert!(found.iter().all(|violation| !violation.message.contains("geheim") && !violation.message.contains("77")), "{found:?}");
+    }
+
+    #[test]
+    fn patterns_of_different_sizes_count_together() {
+        let with = |large: usize| {
+            let pattern = |at: usize| if at < large { format!("^.{{1,{}}}$", 100 + at) } else { format!("^[a-z]+{at}$") };
+            let all: Vec<_> = (0..40).map(|at| json!({"pattern": pattern(at)})).collect();
+            Schema::compile_within(&json!({"allOf": all}), Age::New, 128).map(drop)
+        };
+        assert_eq!(with(1), Ok(()));
+        let why = with(40).unwrap_err();
+        assert!(why.starts_with("at `allOf[") && why.contains("together"), "{why}");
     }
 
     #[test]

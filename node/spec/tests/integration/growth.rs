@@ -103,8 +103,21 @@ fn schemas_are_measured_with_their_references_followed() {
         is_refused(&with(chain(12, prefix, |next| json!({"allOf": vec![next; 10]}))), "invalid-schema", "parts for one value");
         is_refused(&with(chain(300, prefix, |next| next)), "invalid-schema", "nested more than");
     }
-    let patterns: Vec<_> = (0..1_000).map(|at| json!({"pattern": format!("^.{{1,{}}}$", 2_000 + at)})).collect();
-    is_refused(&with(json!({"allOf": patterns})), "invalid-schema", "its share");
+    is_refused(&with(chain(2_100, "#d", |next| json!({"items": next}))), "invalid-schema", "at `$defs.d1999.items`");
+}
+
+#[test]
+fn hundreds_of_types_may_refer_to_each_other() {
+    let schema = chain(400, "#/$defs/d", |next| json!({"type": "object", "properties": {"next": next, "owner": {"$ref": "#/$defs/d7"}}}));
+    load(&text(&json!({"input_schema": schema, "steps": [{"id": "a", "set": 1}]})), "x").unwrap();
+    assert_eq!(Schema::compile(&schema).unwrap().violations(&json!({"next": {"owner": 1}}))[0].path, ".next.owner");
+}
+
+#[test]
+fn many_rows_are_checked_against_many_properties() {
+    let properties: Map<_, _> = (0..600).map(|at| (format!("p{at}"), json!({"type": "string"}))).collect();
+    let schema = Schema::compile(&json!({"items": {"properties": properties}})).unwrap();
+    assert_eq!(schema.violations(&Value::from(vec![json!({"p1": "a", "p2": "b"}); 20_000])), []);
 }
 
 #[test]
