@@ -36,6 +36,10 @@ pub(crate) trait Steps {
     fn has_room_for(&self, _source: &str) -> bool {
         true
     }
+    /// `None` where sources are not expected to repeat.
+    fn parse_cache(&self) -> Option<&super::ParseCache> {
+        None
+    }
     /// The constants of the workflow. `None` where expressions can't read any.
     fn constants(&self) -> Option<&Constants> {
         None

@@ -1,6 +1,6 @@
 //! A compiled CEL expression.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use cel::common::ast::{Expr, IdedExpr, SourceInfo};
 use cel::common::types::{CelBool, CelDouble, CelInt, CelNull, CelTimestamp, CelUInt};
@@ -84,11 +84,7 @@ impl Expression {
         if !steps.has_room_for(source) {
             return Err(Vec::new());
         }
-        let (node, info) = ENV
-            .parser()
-            .parse_with_source_info(source)
-            // Only the first syntax error is reported, because most later ones follow from it.
-            .map_err(|errors| errors.errors.iter().take(1).map(|error| parse_flaw(source, error)).collect::<Vec<_>>())?;
+        let (node, info) = steps.parse_cache().map_or_else(|| parse(source), |cache| cache.get(source))?;
         let offset_of = |id| offset(source, &info, id);
         let mut checker = Checker {
             steps,
@@ -371,6 +367,32 @@ fn bind<'v>(binding: &Binding, document: &'v Value, scope: &dyn Scope) -> Option
     value.map(to_cel)
 }
 
+type Parsed = Result<(IdedExpr, Arc<SourceInfo>), Vec<Flaw>>;
+
+/// Keeps the syntax trees of sources that templates, defaults or aliases repeat. Parsing costs far more than copying.
+#[derive(Default)]
+pub(crate) struct ParseCache(RefCell<BTreeMap<String, Option<Parsed>>>);
+
+impl ParseCache {
+    fn get(&self, source: &str) -> Parsed {
+        let mut seen = self.0.borrow_mut();
+        if let Some(kept) = seen.get_mut(source) {
+            return kept.get_or_insert_with(|| parse(source)).clone();
+        }
+        // Most sources occur once. Keeping their trees would double the memory of a check.
+        seen.insert(source.to_owned(), None);
+        parse(source)
+    }
+}
+
+fn parse(source: &str) -> Parsed {
+    match ENV.parser().parse_with_source_info(source) {
+        Ok((node, info)) => Ok((node, Arc::new(info))),
+        // Only the first syntax error is reported, because most later ones follow from it.
+        Err(errors) => Err(errors.errors.iter().take(1).map(|error| parse_flaw(source, error)).collect()),
+    }
+}
+
 fn parse_flaw(source: &str, error: &cel::ParseError) -> Flaw {
     let (line, column) = error.pos;
     let start: usize = source
@@ -398,4 +420,21 @@ fn parse_flaw(source: &str, error: &cel::ParseError) -> Flaw {
 pub(super) fn offset(source: &str, info: &SourceInfo, id: u64) -> Option<usize> {
     let (start, _) = info.offset_for(id)?;
     Some(start as usize).filter(|start| source.is_char_boundary(*start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_source_is_parsed_at_most_twice() {
+        let cache = ParseCache::default();
+        let [first, second, other, third] = ["[1, 2]", "[1, 2]", "[3]", "[1, 2]"].map(|source| cache.get(source).unwrap());
+        assert!(Arc::ptr_eq(&second.1, &third.1));
+        assert_eq!(first.0, third.0);
+        assert_ne!(first.0, other.0);
+        for _ in 0..3 {
+            assert_eq!(cache.get("1 +").unwrap_err()[0].code, "bad-expression");
+        }
+    }
 }

@@ -89,6 +89,11 @@ impl FormulaTemplate {
         Self::compile_with(names, |reading| Template::compile_command(input, &NoSteps(None), reading))
     }
 
+    /// The size of all `${...}` in a template. Nothing is compiled for it.
+    pub fn expression_bytes(template: &Value) -> usize {
+        super::template::expression_bytes(template)
+    }
+
     fn compile_with(names: &[&str], compile: impl FnOnce(&Reading<'_>) -> (Template, Found)) -> Result<Self, Vec<Problem>> {
         let named: Vec<_> = names.iter().map(|name| (*name, None)).collect();
         let (template, found) = compile(&Reading { named: &named, ..Reading::default() });

@@ -54,7 +54,7 @@ pub(crate) use duration::{format_timestamp, parse_millis, parse_timestamp};
 pub use encrypted::ENCRYPTED_MARKER;
 pub use error::EvaluationError;
 pub(crate) use error::NOT_IN_DRY_RUN;
-pub(crate) use expression::{Expression, Scope};
+pub(crate) use expression::{Expression, ParseCache, Scope};
 pub use formula::{Formula, FormulaTemplate, GateCondition, ResponseValue};
 #[cfg(test)]
 pub(crate) use functions::table;

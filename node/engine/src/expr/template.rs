@@ -15,6 +15,9 @@ use super::reading::Reading;
 use super::secret::{Secret, SecretReferences, secret, secret_marker};
 use crate::SECRET_MARKER;
 
+/// Each flaw has a copy of its path. Limits the number of flaws times the length of a path.
+const FLAW_PATHS_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 /// A finding of the compiler, with its path relative to the template, such as `.a[0]`.
 #[derive(Debug)]
 pub(crate) struct Located<T> {
@@ -186,6 +189,20 @@ impl<'t> Cuts<'t> {
     }
 }
 
+/// The size of all `${...}` in a value.
+pub(super) fn expression_bytes(value: &Value) -> usize {
+    let of_cut = |cut: &Cut<'_>| match cut {
+        Cut::Literal(_) => 0,
+        Cut::Expression { source, .. } => source.len() + "${}".len(),
+    };
+    match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        Value::String(text) => Cuts::new(text).parts.iter().map(of_cut).sum(),
+        Value::Array(elements) => elements.iter().map(expression_bytes).sum(),
+        Value::Object(members) => members.values().map(expression_bytes).sum(),
+    }
+}
+
 pub(super) struct Compiler<'a> {
     steps: &'a dyn Steps,
     reading: &'a Reading<'a>,
@@ -315,6 +332,12 @@ impl Compiler<'_> {
     }
 
     pub(super) fn flaw(&mut self, what: Flaw) {
+        let flaws = &self.found.flaws;
+        let is_full = flaws.len().saturating_mul(self.path.len()) > FLAW_PATHS_BYTES_MAX;
+        // The first error is always kept, because it refuses the template.
+        if is_full && (what.warning || flaws.iter().rev().any(|flaw| !flaw.what.warning)) {
+            return;
+        }
         self.found.flaws.push(Located { path: self.path.clone(), what });
     }
 }

@@ -11,7 +11,9 @@ use super::check_names::HINTED_MAX;
 use super::flatten::Flat;
 use super::outputs;
 use super::reads::{Read, Reader};
-use crate::expr::{Constants, Expression, Flaw, Found, Located, Reading, Root, SecretReferences, StepReference, Steps, Template, shared};
+use crate::expr::{
+    Constants, Expression, Flaw, Found, Located, ParseCache, Reading, Root, SecretReferences, StepReference, Steps, Template, shared,
+};
 use crate::{Definition, Kind};
 use crate::{TEMPLATE_SEPARATOR, newer_extension};
 
@@ -26,6 +28,7 @@ struct Ids<'d> {
     hinted: Cell<usize>,
     /// How many more bytes of expressions may be compiled. `None` after one that did not fit.
     room: Cell<Option<usize>>,
+    parse_cache: ParseCache,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
     since_format_4: OnceCell<String>,
 }
@@ -83,6 +86,10 @@ impl Steps for Ids<'_> {
         self.room.get().is_some()
     }
 
+    fn parse_cache(&self) -> Option<&ParseCache> {
+        Some(&self.parse_cache)
+    }
+
     fn constants(&self) -> Option<&Constants> {
         self.template.get().is_none().then_some(&self.constants)
     }
@@ -133,6 +140,7 @@ impl<'d> Compiler<'d> {
             template: Cell::new(None),
             hinted: Cell::new(0),
             room: Cell::new(Some(room)),
+            parse_cache: ParseCache::default(),
             allowed_cuts: RefCell::default(),
             since_format_4: OnceCell::new(),
         };
