@@ -52,6 +52,7 @@ use super::{
     answer::{Answer, HookError, Outcome, answer},
     auth::{self, AuthError},
     body,
+    compiled::CompiledTriggers,
     event::{Event, Events, events},
     map::{Owner, map},
     post::Post,
@@ -79,6 +80,7 @@ pub struct Hooks {
     context: Arc<OnceLock<Arc<ServiceContext>>>,
     room: Arc<Semaphore>,
     refresh: Arc<Refresh>,
+    compiled: Arc<CompiledTriggers>,
     /// The folder in which files with secrets must be. `None`: they may be anywhere.
     secrets: Option<Arc<std::path::Path>>,
     /// The triggers whose last event was refused because of their owner, by namespace and name.
@@ -91,6 +93,7 @@ impl Default for Hooks {
             context: Arc::default(),
             room: Arc::new(Semaphore::new(POSTS_MAX)),
             refresh: Arc::default(),
+            compiled: Arc::default(),
             secrets: None,
             refused: Arc::default(),
         }
@@ -214,7 +217,7 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
         }
         found => found?,
     };
-    let (_, definition) = trigger::decode(state.definition.clone()).map_err(|error| {
+    let definition = hooks.compiled.get(&state).await.map_err(|error| {
         tracing::error!(namespace, trigger = name, error, "a trigger's definition can't be read");
         HookError::new(StatusCode::INTERNAL_SERVER_ERROR, reason::INTERNAL, "the trigger can't be read; the node's log says more")
     })?;

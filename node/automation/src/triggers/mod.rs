@@ -17,6 +17,7 @@
 mod answer;
 pub mod auth;
 mod body;
+mod compiled;
 mod deliver;
 pub mod event;
 mod follow;

@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use prost::Message;
+use quorus_engine::FormulaTemplate;
+use quorus_node_base::aside;
 use quorus_proto::v1::{self, Metadata, Template};
 use quorus_spec::Problem;
 use sha2::{Digest, Sha256};
@@ -13,6 +15,10 @@ pub(crate) const RESERVED_LABEL: &str = "quorus.";
 /// Longest name, in characters. Names become parts of run ids.
 const NAME_CHARS_MAX: usize = 63;
 const LABELS_MAX: usize = 60;
+/// Maximum size of all `${...}` of a new schedule or trigger. The longest text of a definition has this size.
+const EXPRESSION_BYTES_MAX: usize = 1024 * 1024;
+/// A stored definition up to this size is compiled on the thread that needs it.
+pub const INLINE_BYTES_MAX: usize = 4 * 1024;
 
 /// Checks the header of a definition.
 pub(crate) fn check_header(api_version: &str, kind: &str, expected_kind: &str, metadata: Option<&Metadata>) -> Vec<Problem> {
@@ -70,6 +76,21 @@ pub(crate) fn at(field: &str, problem: Problem) -> Problem {
 /// Parses the JSON of a template.
 pub(crate) fn template_value(path: &str, template: &Template) -> Result<serde_json::Value, Problem> {
     serde_json::from_str(&template.json).map_err(|error| Problem::error(path, "bad-json", format!("`{path}` is not JSON: {error}")))
+}
+
+/// Adds the size of a template's expressions to `sum`, which is that of a new definition.
+pub(crate) fn count_expressions(path: &str, template: &serde_json::Value, sum: &mut usize) -> Result<(), Vec<Problem>> {
+    *sum += FormulaTemplate::expression_bytes(template);
+    if *sum <= EXPRESSION_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the definition has more than {EXPRESSION_BYTES_MAX} bytes of expressions");
+    Err(vec![Problem::error(path, "too-large", message).with_hint("compute the values in the workflow")])
+}
+
+/// Compiles a stored definition of this size without holding up other tasks.
+pub(crate) fn compile_stored<T>(bytes: usize, compile: impl FnOnce() -> T) -> T {
+    if bytes <= INLINE_BYTES_MAX { compile() } else { aside::blocking(compile) }
 }
 
 /// Sorts the keys of a template, so that templates with the same meaning have the same text.

@@ -87,8 +87,9 @@ pub fn canonical(schedule: &Schedule) -> (Bytes, Bytes) {
 /// version is stricter, the definition keeps working. If a newer version has stored it, this
 /// version may not understand it.
 pub fn decode(bytes: Bytes) -> Result<(Schedule, Definition), String> {
+    let size = bytes.len();
     let schedule = Schedule::decode(bytes).map_err(|error| error.to_string())?;
-    match compiled(&schedule, true) {
+    match resource::compile_stored(size, || compiled(&schedule, true)) {
         Ok(definition) => Ok((schedule, definition)),
         Err(problems) => Err(problems.into_iter().map(|problem| problem.message).collect::<Vec<_>>().join("; ")),
     }
@@ -342,6 +343,9 @@ impl Compiler {
         let input = run.input.as_ref().and_then(|template| {
             let value = resource::template_value("spec.run.input", template).map_err(|problem| vec![problem]);
             let compiled = value.and_then(|value| {
+                if !self.stored {
+                    resource::count_expressions("spec.run.input", &value, &mut 0)?;
+                }
                 FormulaTemplate::compile(&value, ROOTS)
                     .map_err(|problems| problems.into_iter().map(|problem| resource::at("spec.run.input", problem)).collect())
             });

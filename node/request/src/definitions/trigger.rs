@@ -117,8 +117,9 @@ pub fn canonical(trigger: &Trigger) -> (Bytes, Bytes) {
 
 /// Decodes and compiles a stored definition.
 pub fn decode(bytes: Bytes) -> Result<(Trigger, Definition), String> {
+    let size = bytes.len();
     let trigger = Trigger::decode(bytes).map_err(|error| error.to_string())?;
-    match compile(&trigger) {
+    match resource::compile_stored(size, || compiled(&trigger, true)) {
         Ok(definition) => Ok((trigger, definition)),
         Err(problems) => Err(problems.into_iter().map(|problem| problem.message).collect::<Vec<_>>().join("; ")),
     }
@@ -129,12 +130,16 @@ pub fn decode(bytes: Bytes) -> Result<(Trigger, Definition), String> {
 /// # Errors
 /// All mistakes in the definition.
 pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
+    compiled(trigger, false)
+}
+
+fn compiled(trigger: &Trigger, stored: bool) -> Result<Definition, Vec<Problem>> {
     let mut problems = resource::check_header(&trigger.api_version, &trigger.kind, KIND, trigger.metadata.as_ref());
     let Some(spec) = &trigger.spec else {
         problems.push(missing("spec", "add `spec: {auth: ..., start: {workflow: ...}}`"));
         return Err(problems);
     };
-    let mut compiler = Compiler { problems, extension: None };
+    let mut compiler = Compiler { stored, expression_bytes: 0, problems, extension: None };
     let (format, per) = compiler.format(spec);
     let source = compiler.source(spec);
     let auth = if matches!(source, Source::Posts) { compiler.auth(spec.auth.as_ref()) } else { TriggerAuth::default() };
@@ -169,6 +174,9 @@ pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
 }
 
 struct Compiler {
+    /// A stored trigger need not meet the limits for new ones.
+    stored: bool,
+    expression_bytes: usize,
     problems: Vec<Problem>,
     extension: Option<&'static str>,
 }
@@ -388,6 +396,10 @@ impl Compiler {
     }
 
     fn template(&mut self, path: &str, value: &Value) -> Option<FormulaTemplate> {
+        if !self.stored {
+            let counted = resource::count_expressions(path, value, &mut self.expression_bytes);
+            counted.map_err(|problems| self.problems.extend(problems)).ok()?;
+        }
         let template = FormulaTemplate::compile(value, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
         self.extension = newer_extension(self.extension, template.extension());
         Some(template)
@@ -395,5 +407,31 @@ impl Compiler {
 
     fn at(&mut self, path: &str, problems: Vec<Problem>) {
         self.problems.extend(problems.into_iter().map(|problem| resource::at(path, problem)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_input(input: &Value) -> Trigger {
+        let yaml = "api_version: quorus/v1\nkind: Trigger\nmetadata: {name: t}\nspec: {auth: {unsigned: true}, start: {workflow: w}}";
+        let mut trigger: Trigger = quorus_spec::read_resource(yaml, "t.yaml", KIND).unwrap();
+        trigger.spec.as_mut().unwrap().start.as_mut().unwrap().input.get_or_insert_default().json = input.to_string();
+        trigger
+    }
+
+    #[test]
+    fn only_the_expressions_of_a_new_trigger_are_limited() {
+        let large = with_input(&Value::String(format!("${{'{}'}}", "x".repeat(4_000)).repeat(263)));
+        assert_eq!(compile(&large).unwrap_err()[0].code, "too-large");
+        assert!(decode(large.encode_to_vec().into()).is_ok());
+        assert!(compile(&with_input(&Value::String("x".repeat(1_100_000) + "${1}"))).is_ok());
+    }
+
+    #[test]
+    fn a_long_key_is_not_copied_for_each_mistake_below_it() {
+        let input = Value::Object([("k".repeat(100_000), Value::String("${}".repeat(500)))].into_iter().collect());
+        assert!((1..50).contains(&compile(&with_input(&input)).unwrap_err().len()));
     }
 }
