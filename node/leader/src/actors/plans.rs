@@ -3,7 +3,7 @@
 //! A plan depends on nothing but the stored definition. So it is never stored itself: it is
 //! compiled when a run needs it, and found by the digest of the definition.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,8 +16,14 @@ use quorus_node_state::{
 };
 use quorus_proto::v1::Workflow;
 
-/// Plans in the cache. The least recently used plan is removed first.
+/// Idle plans in the cache: those that no run or request holds. The least recently used plan is removed first.
 const PLANS_MAX: usize = 256;
+/// The estimated memory of the idle plans.
+const BYTES_MAX: usize = 512 * 1024 * 1024;
+/// What a planned step needs beside its values, roughly.
+const STEP_BYTES: usize = 1024;
+/// What a JSON value or a node of an expression needs, roughly.
+const NODE_BYTES: usize = 128;
 
 /// Why no plan could be made.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +53,41 @@ pub struct PlanCache {
 #[derive(Default)]
 struct Plans {
     used: u64,
-    plans: BTreeMap<[u8; 32], (u64, Arc<Plan>)>,
+    plans: BTreeMap<[u8; 32], Entry>,
+}
+
+struct Entry {
+    used: u64,
+    bytes: usize,
+    plan: Arc<Plan>,
+}
+
+impl Plans {
+    /// Returns the entries that were removed. A plan in use stays: removing it would free nothing, and the next run would make a copy.
+    fn insert(&mut self, digest: [u8; 32], plan: Arc<Plan>, bytes: usize) -> Vec<Entry> {
+        let idle = self.plans.iter().filter(|(_, entry)| Arc::strong_count(&entry.plan) == 1);
+        let mut idle: Vec<_> = idle.map(|(digest, entry)| (Reverse(entry.used), entry.bytes, *digest)).collect();
+        idle.sort_unstable();
+        let (mut count, mut sum, mut removed) = (0, 0, Vec::new());
+        for (_, size, other) in idle {
+            if count < PLANS_MAX && sum + size <= BYTES_MAX {
+                count += 1;
+                sum += size;
+            } else {
+                removed.extend(self.plans.remove(&other));
+            }
+        }
+        self.used += 1;
+        removed.extend(self.plans.insert(digest, Entry { used: self.used, bytes, plan }));
+        removed
+    }
+}
+
+/// The memory of a plan, roughly. Values and expressions have about one node for each punctuation mark.
+fn estimated_bytes(workflow: &Workflow, plan: &Plan) -> usize {
+    let expanded = quorus_spec::expanded(workflow).encode_to_vec();
+    let nodes = expanded.iter().filter(|byte| byte.is_ascii_punctuation()).count();
+    expanded.len() + nodes * NODE_BYTES + plan.steps.len() * STEP_BYTES
 }
 
 impl PlanCache {
@@ -84,15 +124,10 @@ impl PlanCache {
             return Err(unusable(why));
         };
         let plan = Arc::new(plan);
-        let mut plans = self.plans.lock();
-        plans.used += 1;
-        let used = plans.used;
-        if plans.plans.len() >= PLANS_MAX
-            && let Some(oldest) = plans.plans.iter().min_by_key(|(_, (used, _))| *used).map(|(digest, _)| *digest)
-        {
-            plans.plans.remove(&oldest);
-        }
-        plans.plans.insert(*digest, (used, plan.clone()));
+        let bytes = estimated_bytes(&workflow, &plan);
+        let removed = self.plans.lock().insert(*digest, plan.clone(), bytes);
+        // Freeing large plans takes time, so the lock is released first.
+        drop(removed);
         Ok(plan)
     }
 
@@ -117,8 +152,39 @@ impl PlanCache {
         let mut plans = self.plans.lock();
         plans.used += 1;
         let used = plans.used;
-        let (last, plan) = plans.plans.get_mut(digest)?;
-        *last = used;
-        Some(plan.clone())
+        let entry = plans.plans.get_mut(digest)?;
+        entry.used = used;
+        Some(entry.plan.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A workflow that uses a template with 1,000 values.
+    fn planned(uses: usize) -> (Workflow, Arc<Plan>) {
+        let steps: Vec<_> = (0..uses).map(|number| serde_json::json!({"id": format!("s{number}"), "use": "t"})).collect();
+        let spec = serde_json::json!({"templates": {"t": {"steps": [{"id": "a", "set": vec![1; 1_000]}]}}, "steps": steps});
+        let text = format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: w}}\nspec: {spec}");
+        let workflow = quorus_spec::read(&text, "w.yaml").workflow.unwrap();
+        let plan = quorus_spec::check(&workflow).0.unwrap();
+        (workflow, Arc::new(plan))
+    }
+
+    #[test]
+    fn the_size_of_a_plan_counts_each_use_of_a_template() {
+        let (workflow, plan) = planned(20);
+        assert!(estimated_bytes(&workflow, &plan) > 20_000 * NODE_BYTES);
+    }
+
+    #[test]
+    fn the_oldest_idle_plans_are_removed_by_size() {
+        let (mut plans, in_use) = (Plans::default(), planned(1).1);
+        plans.insert([0; 32], Arc::clone(&in_use), BYTES_MAX);
+        for number in 1..=5 {
+            plans.insert([number; 32], planned(1).1, BYTES_MAX / 2);
+        }
+        assert_eq!(plans.plans.keys().map(|digest| digest[0]).collect::<Vec<_>>(), [0, 3, 4, 5]);
     }
 }
