@@ -1,7 +1,11 @@
 //! Moves a run to another version of its workflow: finds the version and the differences, and tries
 //! out whether the run can move.
 
-use std::sync::Arc;
+use std::{
+    fmt,
+    hash::{DefaultHasher, Hasher as _},
+    sync::Arc,
+};
 
 use quorus_engine::{Command, Plan, PlanRef, PlannedStep, Principal};
 use quorus_node_leader::mailboxes::Refusal;
@@ -16,6 +20,9 @@ use tonic::Status;
 
 use super::{command_check::check_reason, trial::Trial};
 use crate::{Answered, ServiceContext, read_barrier, route::other_nodes, run_error, version_of};
+
+/// How much text of steps a comparison reads. Each expression repeats the constants that it reads, so a small workflow can have far more.
+const COMPARED_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The move of a run to another version of its workflow.
 pub struct Migration {
@@ -93,11 +100,16 @@ impl Migration {
 
     /// The differences between the version that the run has and the new one.
     pub fn differences(&self) -> Differences {
+        quorus_node_base::aside::blocking(|| self.compare())
+    }
+
+    fn compare(&self) -> Differences {
+        let mut room = COMPARED_BYTES_MAX;
         let (mut added, mut changed) = (Vec::new(), Vec::new());
         for step in &self.plan.steps {
             match self.from.step(&step.id) {
                 None => added.push(step.id.to_string()),
-                Some(before) if !same(before, &self.from, step, &self.plan) => changed.push(step.id.to_string()),
+                Some(before) if !same(before, &self.from, step, &self.plan, &mut room) => changed.push(step.id.to_string()),
                 Some(_) => {}
             }
         }
@@ -108,7 +120,7 @@ impl Migration {
 
 /// True if both steps have the same definition. Steps refer to other steps by their position in the
 /// plan, and positions can differ between versions. So the names of these steps are compared.
-fn same(before: &PlannedStep, from: &Plan, after: &PlannedStep, to: &Plan) -> bool {
+fn same(before: &PlannedStep, from: &Plan, after: &PlannedStep, to: &Plan, room: &mut usize) -> bool {
     let name = |plan: &Plan, index: usize| plan.steps[index].id.clone();
     let needs = |plan: &Plan, step: &PlannedStep| step.needs.iter().map(|need| (name(plan, need.index), need.accept)).collect::<Vec<_>>();
     let above = |plan: &Plan, step: &PlannedStep| step.parent.map(|index| name(plan, index));
@@ -123,7 +135,27 @@ fn same(before: &PlannedStep, from: &Plan, after: &PlannedStep, to: &Plan) -> bo
         && before.run_on == after.run_on
         && before.labels == after.labels
         && before.point_of_no_return == after.point_of_no_return
-        && format!("{:?}", before.kind) == format!("{:?}", after.kind)
+        && fingerprint(&before.kind, room).is_some_and(|hash| Some(hash) == fingerprint(&after.kind, room))
+}
+
+/// Hashes the debug text of a value, and takes its length from `room`. `None` if it does not fit.
+fn fingerprint(value: &impl fmt::Debug, room: &mut usize) -> Option<u64> {
+    let mut text = HashedText { hasher: DefaultHasher::new(), room };
+    fmt::write(&mut text, format_args!("{value:?}")).ok()?;
+    Some(text.hasher.finish())
+}
+
+struct HashedText<'a> {
+    hasher: DefaultHasher,
+    room: &'a mut usize,
+}
+
+impl fmt::Write for HashedText<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        *self.room = self.room.checked_sub(text.len()).ok_or(fmt::Error)?;
+        self.hasher.write(text.as_bytes());
+        Ok(())
+    }
 }
 
 /// Reads the current run with this id.
@@ -133,4 +165,16 @@ fn load(store: &ShardStore, namespace: &str, run_id: &str) -> Result<Option<Load
         store.load_run(uid)
     };
     read().map_err(|error: quorus_node_state::store::StoreError| errors::internal(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comparison_of_steps_ends_when_its_room_is_used() {
+        let mut room = 16;
+        let [one, equal, other, beyond] = ["abc", "abc", "abd", "abc"].map(|text| fingerprint(&text, &mut room));
+        assert!(one == equal && one != other && other.is_some() && beyond.is_none());
+    }
 }

@@ -88,6 +88,9 @@ impl ChangeRun {
     /// Fills in what the caller left out, and checks the request.
     fn complete(&mut self) -> Result<(), Status> {
         limits::check_run_key(&mut self.namespace, &self.run_id)?;
+        if let Change::Cancel { reason, .. } | Change::Terminate { reason } = &self.change {
+            command_check::check_reason(reason)?;
+        }
         if let Change::Signal(signal) = &mut self.change {
             if signal.id.is_empty() {
                 signal.id = uuid::Uuid::new_v4().to_string();
@@ -172,4 +175,20 @@ pub(crate) async fn change_here(
     }
     let answer = ask_run(&led, &RunKey::new(namespace, run_id), None, ask, Some(permit)).await;
     Some(answer.map(drop).map_err(|refusal| run_error(namespace, run_id, &refusal)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_for_stopping_a_run_is_limited() {
+        for (chars, is_accepted) in [(4_096, true), (4_097, false)] {
+            let reason = "ü".repeat(chars);
+            for change in [Change::Cancel { reason: reason.clone(), compensate: true }, Change::Terminate { reason }] {
+                let mut request = ChangeRun { namespace: String::new(), run_id: "a".to_owned(), principal: Principal::default(), change };
+                assert_eq!(request.complete().is_ok(), is_accepted);
+            }
+        }
+    }
 }

@@ -35,6 +35,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Redrives an item. This node leads the shard of the item's run. Returns the id of the run that
 /// executes the item again.
 pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::RedriveDeadLetterRequest) -> Result<String, Status> {
+    super::command_check::check_reason(&message.reason)?;
     let permit = context.admission.change()?;
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);
