@@ -156,7 +156,7 @@ pub(super) fn page(reader: &(impl Reader + ?Sized), namespace: &str, after: Opti
     let from = after.map_or(first, |after| [key(namespace, after).as_ref(), &[0]].concat().into());
     let mut page = TriggerPage::default();
     reader.visit(&(from, end), |key, value| {
-        if page.triggers.len() == limit {
+        if super::workflow::is_full(&page.triggers, limit, |(_, state)| state.definition.len()) {
             page.next = page.triggers.last().map(|(name, _)| name.clone());
             return Ok(ControlFlow::Break(()));
         }

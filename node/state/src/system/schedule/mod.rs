@@ -364,7 +364,7 @@ pub(super) fn page(
     let from = after.map_or(first, |after| [state_key(namespace, after).as_ref(), &[0]].concat().into());
     let mut page = SchedulePage::default();
     reader.visit(&(from, end), |key, value| {
-        if page.schedules.len() == limit {
+        if crate::system::workflow::is_full(&page.schedules, limit, |(_, state)| state.definition.len()) {
             page.next = page.schedules.last().map(|(name, _)| name.clone());
             return Ok(ControlFlow::Break(()));
         }

@@ -194,7 +194,7 @@ pub(super) fn page(
         if decode_name(Bytes::copy_from_slice(value))?.latest_digest.is_none() {
             return Ok(ControlFlow::Continue(()));
         }
-        if is_full(&page.workflows, limit) {
+        if is_full(&page.workflows, limit, |version| version.workflow.len()) {
             page.next = page.workflows.last().map(|workflow| workflow.name.clone());
             return Ok(ControlFlow::Break(()));
         }
@@ -220,7 +220,7 @@ pub(super) fn versions(
     }
     let mut number = if before == 0 { known.latest_version } else { known.latest_version.min(before - 1) };
     while number >= known.first_version.max(1) {
-        if is_full(&page.versions, limit) {
+        if is_full(&page.versions, limit, |version| version.workflow.len()) {
             page.next = page.versions.last().map(|version| version.version);
             break;
         }
@@ -230,8 +230,19 @@ pub(super) fn versions(
     Ok(page)
 }
 
-/// True if a page has `limit` versions, or more than an answer can hold. The first one may be shown without its steps.
-fn is_full(page: &[WorkflowVersion], limit: usize) -> bool {
-    page.len() == limit
-        || page.iter().skip(1).map(|version| version.workflow.len()).sum::<usize>() > quorus_node_request::wire::MESSAGE_BYTES_MAX
+/// True if a page has `limit` definitions, or more than an answer can hold. The first one may be shown in part.
+pub(super) fn is_full<T>(page: &[T], limit: usize, bytes: impl Fn(&T) -> usize) -> bool {
+    page.len() == limit || page.iter().skip(1).map(bytes).sum::<usize>() > quorus_node_request::wire::MESSAGE_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_ends_at_its_count_or_at_the_size_of_an_answer() {
+        let full = |mebibytes: &[usize]| is_full(mebibytes, 5, |size| *size << 20);
+        assert!(!full(&[]) && !full(&[9]) && !full(&[9, 4, 4]));
+        assert!(full(&[0, 4, 5]) && full(&[0; 5]));
+    }
 }
