@@ -149,10 +149,7 @@ impl Judgement {
                 Checked::of(context, &key, typed, part::principal(&key, claimed)).await
             };
             let checked = checked.await;
-            if workflow_bytes > WORKFLOW_BYTES_MAX {
-                let what = "have more than 32 MiB with their copies of templates; divide them into several sets";
-                return Err(errors::invalid(vec![("commit.definitions".to_owned(), what.to_owned())]));
-            }
+            check_size(workflow_bytes)?;
             pending.extend(entry.note(checked)?.map(|(checked, command)| (judged.entries.len(), command, Some(checked))));
             judged.entries.push(entry);
             // The judgement ends here if its caller has left.
@@ -292,6 +289,14 @@ impl Judgement {
     }
 }
 
+fn check_size(workflow_bytes: usize) -> Result<(), Status> {
+    if workflow_bytes > WORKFLOW_BYTES_MAX {
+        let what = "have more than 32 MiB with their copies of templates; divide them into several sets";
+        return Err(errors::invalid(vec![("commit.definitions".to_owned(), what.to_owned())]));
+    }
+    Ok(())
+}
+
 fn broken(error: StoreError) -> Status {
     errors::internal(&error)
 }
@@ -364,4 +369,17 @@ fn join(definition: &mut Definition, key: &DefinitionKey, label: Option<&str>, s
         definition.metadata.labels.insert(SET_LABEL.to_owned(), label);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workflows_beyond_32_mib_are_refused_with_the_remedy() {
+        assert!(check_size(32 << 20).is_ok());
+        let refusal = check_size((32 << 20) + 1).unwrap_err();
+        assert_eq!(refusal.code(), Code::InvalidArgument);
+        assert!(refusal.message().contains("several sets"), "{refusal}");
+    }
 }

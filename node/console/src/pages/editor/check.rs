@@ -68,6 +68,10 @@ impl Checked {
 
 /// Checks a text whose line ends are `\n`. `namespace` acts like the option `-n`, and may be empty.
 pub(super) fn check(text: &str, namespace: &str) -> Checked {
+    check_within(text, namespace, STEPS_MAX)
+}
+
+fn check_within(text: &str, namespace: &str, steps_max: usize) -> Checked {
     let mut checked = Checked::default();
     if let Some(message) = too_large(text) {
         return refused(message);
@@ -78,8 +82,8 @@ pub(super) fn check(text: &str, namespace: &str) -> Checked {
     library.add_text(text, SOURCE);
     let mut first = BTreeMap::new();
     for document in &documents {
-        if checked.plans.iter().map(|(_, steps)| steps.len()).sum::<usize>() > STEPS_MAX {
-            return refused(format!("the workflows have more than the {STEPS_MAX} steps that the editor takes"));
+        if checked.plans.iter().map(|(_, steps)| steps.len()).sum::<usize>() > steps_max {
+            return refused(format!("the workflows have more than the {steps_max} steps that the editor takes"));
         }
         for mut definition in checked.read(document, &library) {
             let (kind, name) = (definition.kind.name, definition.metadata.name.clone());
@@ -193,5 +197,13 @@ mod tests {
     fn a_text_that_is_too_large_is_refused_with_the_limit() {
         assert!(check(&"---\n".repeat(101), "").diagnostics[0].message.contains("101 documents"));
         assert!(check(&"#".repeat(TEXT_BYTES_MAX + 1), "").diagnostics[0].message.contains("at most 1048576"));
+    }
+
+    #[test]
+    fn no_document_is_checked_after_too_many_steps() {
+        let text = ["one", "two", "three"].map(|name| workflow(name, "group: {steps: [{id: b, set: 1}]}")).join("---\n");
+        assert!(check_within(&text, "", 4).is_valid());
+        let checked = check_within(&text, "", 3);
+        assert!(!checked.is_valid() && checked.diagnostics[0].message.contains("more than the 3 steps"));
     }
 }
