@@ -20,11 +20,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Where the data of a removed run may still be.
-const NOT_COVERED: [&str; 6] = [
+const NOT_COVERED: [&str; 8] = [
     "backups, exported runs, copies of data folders, and the disks of nodes that have left",
-    "the keys of concurrency and of limits, and the texts of deleted workflows",
     "the logs and files of steps, audit logs, the logs of nodes, and traces",
     "values that other runs, definitions or pending events and notifications still have",
+    "the text of each version of a workflow that has had a run, even if the workflow is deleted",
+    "keys of limits that still count: erase again two days after the period of a budget, or a while after a rate has all its tokens",
+    "concurrency keys and the keys of past budgets, unless format 6 is active",
     "run ids, which stay for at least seven days with the ids of their requests",
     "free blocks and snapshots of the file system: files are deleted, not overwritten",
 ];

@@ -19,11 +19,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Upkeep, scrub};
+use super::{Upkeep, meters, scrub};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The longest wait for a leader, for the backup, and for the purge of a log.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// A follower can't see the backup. It keeps its entries until a working leader has archived them, because it may lead next.
 const ARCHIVED_WITHIN: Duration = Duration::from_secs(7);
 /// A new replica can come from a node that has not erased yet.
@@ -95,6 +95,8 @@ pub(super) async fn run(upkeep: &Upkeep) {
 async fn erase(upkeep: &Upkeep) -> Result<Replicas, String> {
     let Upkeep { host, disk, fitness, erasure, stop, .. } = upkeep;
     let groups = host.groups();
+    erasure.report("deletes the usage of past periods");
+    Box::pin(meters::expire(upkeep, &groups)).await?;
     purge_logs(upkeep, &groups, |activity| erasure.report(activity)).await?;
     // Each stored replica has one range, even if it is not open.
     if NeededRows::on(&**disk, Table::Log).map_err(|error| error.to_string())?.ranges.len() != groups.len() {

@@ -60,6 +60,7 @@ enum Part {
     Discard(log::DiscardDeadLetter),
     Sent(log::SentNotice),
     Index(log::IndexRuns),
+    ExpireMeters(Timestamp),
 }
 
 impl Part {
@@ -111,7 +112,8 @@ impl Folding {
             .chain(record.purges.into_iter().map(|purge| (0, Part::Purge { purge, remember })))
             .chain(record.discards.into_iter().map(|discard| (0, Part::Discard(discard))))
             .chain(record.sent_notices.into_iter().map(|sent| (0, Part::Sent(sent))))
-            .chain(record.index_runs.map(|runs| (0, Part::Index(runs))));
+            .chain(record.index_runs.map(|runs| (0, Part::Index(runs))))
+            .chain((record.expire_meters_at_ms != 0).then_some((0, Part::ExpireMeters(Timestamp(record.expire_meters_at_ms)))));
         for (answer, (offset, part)) in definitions.map(|definition| (0, definition)).chain(parts.enumerate()) {
             if let Some(shard) = self.shards.get_mut(shard_offset.saturating_add(offset) as usize)
                 && shard.open_term()? == term
@@ -196,6 +198,7 @@ fn fold(overlay: &mut Overlay<'_>, coverage: &mut Option<Coverage>, part: Part, 
             runs.run_uids.iter().try_for_each(|uid| overlay.index(uid)).map(|()| None)
         }
         Part::Purge { purge, remember } => overlay.purge(&purge, remember).map(Some),
+        Part::ExpireMeters(time) => overlay.expire_meters(time).map(|()| None),
         Part::Discard(discard) => overlay.discard(&discard).map(Some),
         // The task that sends messages finds out by itself which notices are left.
         Part::Sent(sent) => {

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet, hash_map::Entry};
 
 use bytes::Bytes;
-use quorus_engine::{Event, EventKind, RunInfo, RunUid, fold};
+use quorus_engine::{Event, EventKind, RunInfo, RunUid, Timestamp, fold};
 use quorus_proto::log;
 use quorus_raft::disk::{Batch, Table};
 
@@ -167,6 +167,10 @@ impl<'a> Overlay<'a> {
             run.index();
         }
         Ok(())
+    }
+
+    pub(super) fn expire_meters(&mut self, time: Timestamp) -> Result<(), StoreError> {
+        meter::expire(&mut self.meters, self.store.group(), time)
     }
 
     /// Removes a notice that was sent.

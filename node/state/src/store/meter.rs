@@ -28,6 +28,8 @@ const KEPT: Millis = Millis(2 * 24 * 60 * 60 * 1000);
 /// Maximum number of expired meters that one change deletes. One change creates fewer, so expired
 /// meters don't pile up.
 const FORGOTTEN_AT_ONCE: usize = 4;
+/// The same for a record that does nothing else.
+const EXPIRED_AT_ONCE: usize = 1_000;
 
 const OF_LIMIT: u8 = 0;
 const OF_WORKFLOW: u8 = 1;
@@ -87,18 +89,27 @@ pub(crate) fn all(reader: &(impl Reader + ?Sized), group: GroupId) -> Result<Vec
 
 /// Deletes a few expired meters.
 pub(crate) fn forget(overlay: &mut Overlay<'_>, group: GroupId, time: Timestamp) -> Result<(), StoreError> {
-    let mut gone = Vec::new();
-    overlay.visit(&KeyWriter::new(group, Family::Meter, 0).range(), |key, _| {
-        if gone.len() == FORGOTTEN_AT_ONCE || !is_over(&parse(key)?, time) {
+    expired(&*overlay, group, time, FORGOTTEN_AT_ONCE)?.into_iter().for_each(|key| overlay.delete(key));
+    Ok(())
+}
+
+/// Deletes many expired meters. Since format 6.
+pub(crate) fn expire(overlay: &mut Overlay<'_>, group: GroupId, time: Timestamp) -> Result<(), StoreError> {
+    expired(&*overlay, group, time, EXPIRED_AT_ONCE)?.into_iter().for_each(|key| overlay.delete(key));
+    Ok(())
+}
+
+/// Returns the keys of at most `limit` expired meters, oldest first.
+pub(crate) fn expired(reader: &(impl Reader + ?Sized), group: GroupId, time: Timestamp, limit: usize) -> Result<Vec<Bytes>, StoreError> {
+    let mut keys = Vec::new();
+    reader.visit(&KeyWriter::new(group, Family::Meter, 0).range(), |key, _| {
+        if keys.len() == limit || !is_over(&parse(key)?, time) {
             return Ok(ControlFlow::Break(()));
         }
-        gone.push(Bytes::copy_from_slice(key));
+        keys.push(Bytes::copy_from_slice(key));
         Ok(ControlFlow::Continue(()))
     })?;
-    for key in gone {
-        overlay.delete(key);
-    }
-    Ok(())
+    Ok(keys)
 }
 
 /// Returns true if a meter has expired: its end is more than [`KEPT`] ago, and leaders no longer

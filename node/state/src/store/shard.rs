@@ -259,6 +259,14 @@ impl ShardStore {
         meter::all(&*self.view(), self.group)
     }
 
+    /// Returns the key of the oldest meter, if it has expired. This also works for group 0.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn expired_meter(&self, now: Timestamp) -> Result<Option<Bytes>, StoreError> {
+        Ok(meter::expired(self.disk(), self.group, now, 1)?.pop())
+    }
+
     /// Returns at most `limit` notices following `after`.
     pub fn notices_after(&self, after: Option<NoticeKey>, limit: usize) -> Result<Vec<(NoticeKey, log::Notice)>, StoreError> {
         notice::page(self.disk(), self.group, after, limit)

@@ -185,7 +185,7 @@ pub(super) fn carry_out(
             SystemAnswer::Trigger(changed.into())
         }
         SystemCommand::ChangeTemplate(command) => SystemAnswer::Resource(super::template::change(overlay, at, command)?),
-        SystemCommand::Flow(command) => SystemAnswer::Flow(flow::apply(overlay, at.index, at.time, command, &mut pending.flow)?),
+        SystemCommand::Flow(command) => SystemAnswer::Flow(flow::apply(overlay, at.index, at.time, at.format, command, &mut pending.flow)?),
         SystemCommand::ChangeSecret(command) => {
             let changed = secret::change(overlay, at, command)?;
             pending.secrets |= changed.changed;
@@ -350,6 +350,9 @@ fn activate_format(overlay: &mut Overlay<'_>, at: AppliedAt, wanted: Format, pen
     };
     if cluster.format < Format::V4 && wanted >= Format::V4 {
         flow::empty_rate_buckets(overlay, at.time)?;
+    }
+    if cluster.format < Format::V6 && wanted >= Format::V6 {
+        flow::clear_ended_keys(overlay)?;
     }
     put_cluster(overlay, ClusterInfo { format: wanted, replication_factor, ..cluster }, pending);
     Ok(SystemAnswer::ClusterChanged { changed: true })

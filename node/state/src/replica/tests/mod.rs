@@ -8,6 +8,7 @@ mod fencing;
 mod groups;
 mod indexes;
 mod marks;
+mod meters;
 mod notices;
 mod purge;
 mod released;

@@ -77,7 +77,8 @@ pub enum FlowCommand {
         /// The reason that the principal gave.
         reason: String,
     },
-    /// Reports how much the attempts of a shard have used of budgets that runs share.
+    /// Reports how much the attempts of a shard have used of budgets that runs share. Since format 6, a report without
+    /// totals deletes many expired meters.
     ReportMeters {
         /// The number of the shard.
         shard: u32,

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | `slot key` | `[0]'k'[namespace 0][workflow 0][key]` | `log.StoredSlotKey`, while anybody holds it or waits |
 //! | `slot place` | `[0]'e'[namespace 0][workflow 0][key 0][0 holds, 1 waits][place u64]` | run uid |
-//! | `slot claim` | `[0]'c'[uid]` | `log.StoredSlotClaim`, until an hour after its end |
+//! | `slot claim` | `[0]'c'[uid]` | `log.StoredSlotClaim`, until an hour after its end; since format 6, without its key after the end |
 //! | `slot ended` | `[0]'z'[time][uid]` | empty |
 //! | `limit` | `[0]'l'[name]` | `log.StoredLimit` |
 //! | `paused queue` | `[0]'p'[queue]` | `log.StoredSwitch` |
@@ -43,12 +43,12 @@ pub use parked::start_behind_others;
 use quorus_engine::Timestamp;
 use quorus_raft::Index;
 pub use slot::{SlotAnswer, SlotConflict, SlotKey, SlotRun, SlotStanding, SlotStatus, SlotUse};
-pub(super) use slots::{keys, line, replaced, standing, status};
+pub(super) use slots::{clear_ended_keys, keys, line, replaced, standing, status};
 pub use switches::{FlowState, StoredLimit, Switch};
 
 use self::slots::Claim;
 use super::overlay::Overlay;
-use crate::store::StoreError;
+use crate::{formats::Format, store::StoreError};
 
 /// What the commands of one apply call have changed, for [`FlowFeed::publish`].
 #[derive(Default)]
@@ -80,6 +80,34 @@ pub(super) fn end_pause(overlay: &mut Overlay<'_>, namespace: &str, workflow: &s
 
 /// Applies a command for flow control.
 pub(super) fn apply(
+    overlay: &mut Overlay<'_>,
+    index: Index,
+    time: Timestamp,
+    format: Format,
+    command: FlowCommand,
+    changes: &mut Changes,
+) -> Result<FlowAnswer, StoreError> {
+    if format < Format::V6 {
+        return carry_out(overlay, index, time, command, changes);
+    }
+    if matches!(&command, FlowCommand::ReportMeters { totals, .. } if totals.is_empty()) {
+        crate::store::meter::expire(overlay, super::SYSTEM_GROUP, time)?;
+    }
+    let asking = match &command {
+        FlowCommand::AcquireSlot { run, .. } => Some(run.uid),
+        FlowCommand::ReleaseSlot { uid, .. } => Some(*uid),
+        _ => None,
+    };
+    let earlier = changes.granted.len();
+    let answer = carry_out(overlay, index, time, command, changes)?;
+    // The news also name the parked runs that were refused.
+    for uid in asking.into_iter().chain(changes.granted[earlier..].iter().map(|news| news.run.uid)) {
+        slots::clear_key_if_ended(overlay, uid)?;
+    }
+    Ok(answer)
+}
+
+fn carry_out(
     overlay: &mut Overlay<'_>,
     index: Index,
     time: Timestamp,

@@ -296,6 +296,28 @@ fn forget(overlay: &mut Overlay<'_>, now: Timestamp) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Removes the key from the claim of a run, if the claim has ended. A key can have values of the run's input, which must not
+/// outlast the run. Since format 6.
+pub(super) fn clear_key_if_ended(overlay: &mut Overlay<'_>, uid: RunUid) -> Result<(), StoreError> {
+    let Some(ended) = claim(overlay, uid)?.filter(|claim| !claim.status.is_live()) else { return Ok(()) };
+    // The failure of a refused run names the limit of the key.
+    let limit = key_record(overlay, &ended.key)?.map_or(ended.limit, |record| record.limit);
+    put_claim(overlay, &Claim { key: SlotKey::default(), limit, ..ended });
+    Ok(())
+}
+
+/// Removes the keys from all ended claims. For the activation of format 6.
+pub(in crate::system) fn clear_ended_keys(overlay: &mut Overlay<'_>) -> Result<(), StoreError> {
+    let mut uids = Vec::new();
+    overlay.visit(&KeyWriter::new(SYSTEM_GROUP, Family::SlotEnded, 0).range(), |key, _| {
+        let mut reader = KeyReader::new(key)?;
+        reader.time()?;
+        uids.push(reader.uid()?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    uids.into_iter().try_for_each(|uid| clear_key_if_ended(overlay, uid))
+}
+
 // --- Reading.
 
 /// The status of the claim that a run made with this number.

@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod changed_limits;
+mod erasure;
 mod pauses;
 
 /// A replica of group 0 on a disk in memory.
