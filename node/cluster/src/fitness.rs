@@ -106,6 +106,8 @@ struct Unreadable {
     run: Option<RunKey>,
     pause: Duration,
     proof_at: Instant,
+    /// True if no other node has taken the leadership when it was offered.
+    is_kept: bool,
 }
 
 impl Fitness {
@@ -129,7 +131,20 @@ impl Fitness {
     pub fn lost(&self, shard: GroupId, why: String, run: Option<RunKey>) {
         let mut inner = self.inner.lock();
         let pause = inner.unreadable.get(&shard).map_or(PROOF_AFTER, |known| known.pause);
-        inner.unreadable.insert(shard, Unreadable { why, run, pause, proof_at: Instant::now() + pause });
+        let is_kept = inner.unreadable.get(&shard).is_some_and(|known| known.is_kept);
+        inner.unreadable.insert(shard, Unreadable { why, run, pause, proof_at: Instant::now() + pause, is_kept });
+    }
+
+    /// Records that no other node has taken over a group whose replica can't be read here.
+    pub fn keep(&self, group: GroupId) {
+        if let Some(known) = self.inner.lock().unreadable.get_mut(&group) {
+            known.is_kept = true;
+        }
+    }
+
+    /// True if this node has to lead a group although it can't read all of its replica.
+    pub fn is_kept(&self, group: GroupId) -> bool {
+        self.inner.lock().unreadable.get(&group).is_some_and(|known| known.is_kept)
     }
 
     /// True if the replica of a shard could not be read, until all of it was read again.

@@ -239,7 +239,11 @@ impl NodeState {
         self.offered.remove(&group);
         let now = self.term_of(group);
         self.stop_outdated(group, now);
-        if now == Some(term) { self.lead(myself, group, term).await } else { Ok(()) }
+        if now != Some(term) {
+            return Ok(());
+        }
+        self.context.fitness.keep(group);
+        self.lead(myself, group, term).await
     }
 
     /// Handles the end of a child actor. A failed supervisor is started again after a pause; one

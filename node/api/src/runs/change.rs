@@ -2,7 +2,7 @@
 
 use quorus_engine::Command;
 use quorus_node_request::wire::RequestContext;
-use quorus_node_service::{Answered, ChangeRun, RunChange, ServiceContext, change_run};
+use quorus_node_service::{Answered, Change, ChangeRun, RunChange, ServiceContext, change_run};
 use quorus_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -16,6 +16,11 @@ pub(crate) async fn change_and_show(
 ) -> Result<Option<v1::Run>, Status> {
     let size_limit = request_context.size_limit()?;
     match change_run(context, request_context, &mut request).await? {
+        Answered::Here(shard) if matches!(request.change, Change::Terminate { .. }) => {
+            // A run with a damaged value is terminated now, too.
+            run_view::read_run(context, shard, &request.namespace, &request.run_id, size_limit)
+                .or_else(|error| run_view::summary(context, shard, &request.namespace, &request.run_id).map(Some).ok_or(error))
+        }
         Answered::Here(shard) => run_view::read_run(context, shard, &request.namespace, &request.run_id, size_limit),
         Answered::Elsewhere(run) => Ok(run),
     }

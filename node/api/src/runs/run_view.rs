@@ -28,6 +28,13 @@ pub(crate) fn read_run(
     read_uid(context, shard, uid, size_limit)
 }
 
+/// The current run with this id, without steps and values; `None` if it can't be read.
+pub(crate) fn summary(context: &ServiceContext, shard: GroupId, namespace: &str, run_id: &str) -> Option<v1::Run> {
+    let store = context.store(shard);
+    let run = store.run_summary(store.current_uid(namespace, run_id).ok()??).ok()??;
+    Some(to_proto::run_summary(shard, &run.info, &run.head))
+}
+
 /// Reads a run by its uid, as applied on this node, and shortens it to the size limit of the
 /// response.
 pub(crate) fn read_uid(context: &ServiceContext, shard: GroupId, uid: RunUid, size_limit: SizeLimit) -> Result<Option<v1::Run>, Status> {

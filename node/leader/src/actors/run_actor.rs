@@ -11,6 +11,7 @@
 //!   answer waits until a quorum has confirmed the leadership.
 //! - If a proposal turns out to be stale, its requests are decided again on freshly loaded state.
 
+mod damaged;
 mod start;
 mod turn;
 
@@ -90,6 +91,7 @@ pub(crate) struct RunState {
     /// outbox of an earlier run, it is that run.
     run: Option<Run>,
     loaded: bool,
+    has_logged_damage: bool,
 }
 
 impl Actor for RunActor {
@@ -99,7 +101,7 @@ impl Actor for RunActor {
 
     async fn pre_start(&self, myself: ActorRef<Begin>, with: RunArguments) -> Result<RunState, ActorProcessingErr> {
         myself.cast(Begin)?;
-        Ok(RunState { with, run: None, loaded: false })
+        Ok(RunState { with, run: None, loaded: false, has_logged_damage: false })
     }
 
     async fn handle(&self, myself: ActorRef<Begin>, _begin: Begin, state: &mut RunState) -> Result<(), ActorProcessingErr> {
@@ -140,13 +142,16 @@ impl RunState {
     /// Decides requests and carries out the decisions. Returns the requests that have to be decided
     /// again.
     async fn turn(&mut self, mut requests: Vec<Request>) -> Result<Vec<Request>, ActorProcessingErr> {
-        if let Err(error) = self.load_for(&mut requests) {
+        if let Err(error) = self.load_for(&mut requests).or_else(|error| self.load_damaged(error, &mut requests)) {
             let LoadError::Plan(error @ (PlanError::Missing(_) | PlanError::Unusable { .. })) = error else { return Err(error.into()) };
             tracing::error!(run = %self.with.key, %error, "the run can't be loaded; its requests are refused");
             for request in requests {
                 request.reply.send(Err(Refusal::Broken(error.to_string())));
             }
             return Ok(Vec::new());
+        }
+        if requests.is_empty() {
+            return Ok(requests);
         }
         let dispatcher = self.with.context.dispatcher.clone();
         let namespace = self.with.key.namespace.clone();
@@ -470,6 +475,10 @@ impl RunState {
     fn read(&self, uid: RunUid) -> Result<Option<Run>, LoadError> {
         let store = &self.with.store;
         let Some(loaded) = store.load_run(uid)? else { return Ok(None) };
+        if self.with.context.fitness.is_kept(self.with.led.group.id()) {
+            // Otherwise a damaged journal is found after its lease was applied, which ends the leadership.
+            store.check_journals(&loaded)?;
+        }
         let plan: Arc<Plan> = self.with.context.plans.get(store, loaded.digest())?;
         Ok(Some(Run::load(loaded.info, loaded.head, loaded.steps, loaded.signals, plan)))
     }

@@ -269,7 +269,7 @@ impl ShardState {
         let store = ShardStore::new(self.context.disk.clone(), shard);
         // The node must know the shard's highest backup mark before this leader answers any request.
         self.context.system.marks().learn(store.mark()?);
-        let (waiting, leases) = outstanding(shard, &self.context, &store).await?;
+        let (waiting, leases) = outstanding(shard, &self.context, &store, self.context.fitness.is_kept(group.id())).await?;
         // This node may have missed a change of the policies. But shards must work while group 0 has no leader.
         if !self.context.system.policies().is_empty() {
             self.led_group.pauses.catch_up(POLICIES_WITHIN).await;
@@ -355,12 +355,17 @@ impl ShardState {
 
 /// Reads the queued and leased steps of a shard from the disk, for the dispatcher. Nothing changes them meanwhile,
 /// because no actor of this leadership has begun to act.
-async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) -> Result<Outstanding, ActorProcessingErr> {
+async fn outstanding(
+    shard: u32,
+    context: &LeaderContext,
+    store: &ShardStore,
+    skips_damaged: bool,
+) -> Result<Outstanding, ActorProcessingErr> {
     let (mut waiting, mut leases) = (Vec::new(), Vec::new());
     let (era, shifts) = (context.system.era(), context.system.timer_shifts());
     let mut after = None;
     loop {
-        let page = store.open_steps_after(after, READ_AT_ONCE)?;
+        let page = store.open_steps_after(after, READ_AT_ONCE, skips_damaged)?;
         after = page.last().map(|step| step.uid);
         let is_last = page.len() < READ_AT_ONCE;
         for OpenStep { uid, namespace, run_id, digest, paused, held, started_at, steps_ended, step, state } in page {

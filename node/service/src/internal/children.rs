@@ -302,7 +302,7 @@ fn child_need(context: &ServiceContext, store: &ShardStore, uid: RunUid, head: &
     if step.is_empty() || (head.status.is_final() && head.parent.is_none()) {
         return Ok(None);
     }
-    let Some(info) = store.run_info(uid).map_err(|error| errors::internal(&error))? else { return Ok(None) };
+    let Some(info) = store.info_without_input(uid).map_err(|error| errors::internal(&error))? else { return Ok(None) };
     let plan = context.plans.get(store, digest(&info, head)).map_err(|error| errors::internal(&error))?;
     if !plan.planned(&step.into()).is_some_and(PlannedStep::compensates_child) {
         return Ok(None);

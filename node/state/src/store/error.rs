@@ -20,6 +20,17 @@ pub enum StoreError {
         /// The malformed key, in hex.
         key: String,
     },
+    /// The disk has found a part of a run to be damaged.
+    #[error(
+        "run {run} has damaged data. If no other node has a good replica, remove it with `quorus runs terminate` and \
+         `quorus runs purge`, or restore a backup"
+    )]
+    DamagedRun {
+        /// Its namespace and id, or its uid if these can't be read.
+        run: String,
+        /// The error of the disk.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     /// One stored value refers to another one that is missing.
     #[error("{what} of run {uid} is missing, but something refers to it")]
     Missing {
@@ -33,7 +44,7 @@ pub enum StoreError {
 impl StoreError {
     /// True if the disk has found stored bytes to be damaged.
     pub fn is_damage(&self) -> bool {
-        matches!(self, Self::Disk(DiskError::Damaged { .. }))
+        matches!(self, Self::Disk(DiskError::Damaged { .. }) | Self::DamagedRun { .. })
     }
 
     /// Returns true if `error` or one of its sources is a store error.

@@ -157,7 +157,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn load_run(&self, uid: RunUid) -> Result<Option<LoadedRun>, StoreError> {
-        self.load(uid, |_| true)
+        self.load(uid, |_| true).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Like [`ShardStore::load_run`], but without signals if steps have taken all of them. Clients see only signals that
@@ -166,7 +166,49 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn load_shown_run(&self, uid: RunUid) -> Result<Option<LoadedRun>, StoreError> {
-        self.load(uid, |head| head.signals_unread > 0)
+        self.load(uid, |head| head.signals_unread > 0).map_err(|error| self.name_damaged(uid, error))
+    }
+
+    /// Like [`ShardStore::load_run`], but the run has neither input nor output, and the large ones of its steps are empty.
+    /// That is only enough to end a damaged run.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn load_without_values(&self, uid: RunUid) -> Result<Option<LoadedRun>, StoreError> {
+        let view = self.view();
+        let Some((head, _)) = head::get(&*view, self.group, uid)? else { return Ok(None) };
+        let info = info::get(&*view, self.group, uid)?.ok_or(StoreError::Missing { what: "info", uid })?;
+        let mut steps = StepEntries::new();
+        step::visit(&*view, self.group, uid, |step, (state, _)| {
+            steps.insert(step, Box::new(state));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let signals = signal::all(&*view, self.group, uid)?;
+        Ok(Some(LoadedRun { info, head, steps, signals }))
+    }
+
+    /// Reads the journals that the tasks of a run's open steps need, to find damage.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn check_journals(&self, run: &LoadedRun) -> Result<(), StoreError> {
+        let uid = run.info.uid;
+        let unfinished = run.steps.iter().filter(|(_, state)| !state.status.is_final());
+        for step in unfinished.flat_map(|(step, _)| std::iter::once(step.clone()).chain(step.undoes())) {
+            if let Some(journal) = run.steps.get(&step).and_then(|state| state.journal.as_ref()) {
+                self.journal(uid, &step, journal.last, usize::MAX, usize::MAX).map_err(|error| self.name_damaged(uid, error))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn name_damaged(&self, uid: RunUid, error: StoreError) -> StoreError {
+        if !error.is_damage() {
+            return error;
+        }
+        let info = self.info_without_input(uid).ok().flatten();
+        let run = info.map_or_else(|| uid.to_string(), |info| format!("{}/{}", info.namespace, info.run_id));
+        StoreError::DamagedRun { run, source: Box::new(error) }
     }
 
     fn load(&self, uid: RunUid, needs_signals: impl FnOnce(&RunHead) -> bool) -> Result<Option<LoadedRun>, StoreError> {
@@ -323,14 +365,14 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn open_steps(&self, visit: impl FnMut(OpenStep) -> ControlFlow<()>) -> Result<(), StoreError> {
-        open::visit(&*self.view(), self.group, None, visit)
+        open::visit(&*self.view(), self.group, None, false, visit)
     }
 
     /// Returns the queued and leased steps of the next runs following `after`. These are at least `count` steps,
     /// unless the shard has no more.
-    pub fn open_steps_after(&self, after: Option<RunUid>, count: usize) -> Result<Vec<OpenStep>, StoreError> {
+    pub fn open_steps_after(&self, after: Option<RunUid>, count: usize, skips_damaged: bool) -> Result<Vec<OpenStep>, StoreError> {
         let mut steps: Vec<OpenStep> = Vec::new();
-        open::visit(&*self.view(), self.group, after, |step| {
+        open::visit(&*self.view(), self.group, after, skips_damaged, |step| {
             if steps.len() >= count && steps.last().is_some_and(|last| last.uid != step.uid) {
                 return ControlFlow::Break(());
             }

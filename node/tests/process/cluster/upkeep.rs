@@ -91,6 +91,40 @@ async fn a_single_node_removes_damaged_runs_and_erases_them_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn open_runs_with_damaged_values_cost_only_themselves_and_can_be_removed() {
+    let mut cluster = Cluster::start_with(1, &ONE_SHARD).await;
+    let client = cluster.client();
+    let head = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: timer}\n";
+    let waits: String = (1..100).map(|step| format!(", {{id: s{step}, needs: [s{}], wait: {{for: 1s}}}}", step - 1)).collect();
+    apply(&client, &format!("{head}spec: {{steps: [{{id: s0, set: 1}}{waits}]}}\n")).await;
+    let min_revision = apply(&client, &chain("task", 1)).await;
+    let runs = ["timer", "task"];
+    for run in runs {
+        let input = Some(v1::Payload { data: format!("{{\"text\":\"{}\"}}", text(run, 2048)).into(), encoding: String::new() });
+        let request = v1::StartRunRequest { workflow: run.into(), run_id: run.into(), input, min_revision, ..Default::default() };
+        client.start_run(request).await.unwrap();
+    }
+    assert!(cluster.stop(1));
+    for run in runs {
+        damage_value(&cluster, 1, run);
+    }
+    cluster.restart(1);
+    cluster.ready().await;
+    eventually("the timer is refused", || async { cluster.log(1).contains("the run is damaged").then_some(()) }).await;
+    let failures = || cluster.log(1).matches("another node has to lead").count();
+    let before = failures();
+    ended_run(&client, "other", 64).await;
+    for run in runs {
+        let (code, printed) = command(&cluster, &["runs", "cancel", run, "--reason", "damaged"]);
+        assert!(code != 0 && printed.contains(&format!("default/{run} has damaged data")), "{printed}");
+        succeeds(&cluster, &["runs", "terminate", run, "--reason", "damaged"]);
+    }
+    assert_eq!(failures(), before);
+    succeeds(&cluster, &["runs", "purge", "--yes", "--filter", "id=t*"]);
+    assert_eq!(catch_up(&cluster, 1).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_finds_a_value_that_nobody_reads_and_damage_in_group_0() {
     let mut cluster = Cluster::start_with(3, &ONE_SHARD).await;
     let client = cluster.client_of(2);

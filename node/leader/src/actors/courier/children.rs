@@ -46,7 +46,7 @@ impl ChildStarts {
 impl DeliveryContext {
     /// Delivers what a step owes to its child run.
     pub(super) async fn deliver_step(&self, entry: &OutboxEntry, step: &StepId) -> Result<DeliveryStatus, DeliveryError> {
-        let Some((info, state)) = self.store.run_info(entry.uid)?.zip(self.store.step(entry.uid, step)?) else {
+        let Some((info, state)) = self.owing_step(entry.uid, step)? else {
             return Ok(DeliveryStatus::Done);
         };
         let Some((owed, child)) = state.owes().zip(state.child.as_deref()) else { return Ok(DeliveryStatus::Done) };
@@ -147,6 +147,17 @@ impl DeliveryContext {
             }
             Owed::NotifyParent | Owed::AcquireSlot | Owed::ReleaseSlot => Ok(DeliveryStatus::Done),
         }
+    }
+
+    /// Reads a step and the info of its run. A run with damaged values can still cancel its children.
+    fn owing_step(&self, uid: RunUid, step: &StepId) -> Result<Option<(RunInfo, StepState)>, DeliveryError> {
+        let damage = match self.store.run_info(uid).and_then(|info| self.store.step(uid, step).map(|state| info.zip(state))) {
+            Err(error) if error.is_damage() => error,
+            read => return Ok(read?),
+        };
+        let Some(run) = self.store.load_without_values(uid)? else { return Ok(None) };
+        let state = run.steps.get(step).filter(|state| matches!(state.owes(), Some(Owed::CancelChild))).ok_or(damage)?;
+        Ok(Some((run.info, StepState::clone(state))))
     }
 
     /// True if no child of this run is open, and this step is the first that wants to start one.

@@ -119,9 +119,10 @@ impl DeliveryContext {
     }
 
     async fn deliver_run(&self, entry: &OutboxEntry) -> Result<DeliveryStatus, DeliveryError> {
-        let Some((info, head)) = self.store.run_info(entry.uid)?.zip(self.store.run_head(entry.uid)?) else {
-            return Ok(DeliveryStatus::Done);
-        };
+        let Some(head) = self.store.run_head(entry.uid)? else { return Ok(DeliveryStatus::Done) };
+        // What an ended run owes needs no input, which may be damaged.
+        let info = if head.status.is_final() { self.store.info_without_input(entry.uid) } else { self.store.run_info(entry.uid) };
+        let Some(info) = info? else { return Ok(DeliveryStatus::Done) };
         let mut delivered = DeliveryStatus::Done;
         for owed in head.owes() {
             let one = match owed {

@@ -82,7 +82,7 @@ fn stored(shard: &Shard) -> Indexes {
     shard.store.open_steps(open).unwrap();
     let mut open_in_pages: BTreeSet<(RunUid, StepId)> = BTreeSet::new();
     loop {
-        let page = shard.store.open_steps_after(open_in_pages.last().map(|(uid, _)| *uid), 2).unwrap();
+        let page = shard.store.open_steps_after(open_in_pages.last().map(|(uid, _)| *uid), 2, false).unwrap();
         let is_last = page.len() < 2;
         open_in_pages.extend(page.into_iter().map(|step| (step.uid, step.step)));
         if is_last {

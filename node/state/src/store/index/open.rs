@@ -18,7 +18,7 @@ use crate::store::{
     StoreError, digest, head, info,
     key::{Family, KeyReader, KeyWriter},
     reader::Reader,
-    step,
+    step, unless_damaged,
 };
 
 /// A queued or leased step, and what a leader needs to know about its run.
@@ -43,7 +43,7 @@ pub struct OpenStep {
     pub steps_ended: u32,
     /// Id of the queued or leased step.
     pub step: StepId,
-    /// State of the queued or leased step.
+    /// State of the queued or leased step. A damaged value is empty here. The run's actor meets the damage before it builds a task.
     pub state: StepState,
 }
 
@@ -69,11 +69,13 @@ pub(crate) fn entries_of_steps(reader: &(impl Reader + ?Sized), group: GroupId, 
     Ok(keys)
 }
 
-/// Visits the queued and leased steps of the runs following `after`, run by run.
+/// Visits the queued and leased steps of the runs following `after`, run by run. With `skips_damaged`, a damaged row ends
+/// only the visit of its run.
 pub(crate) fn visit(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
     after: Option<RunUid>,
+    skips_damaged: bool,
     mut visit: impl FnMut(OpenStep) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     let (first, end) = KeyWriter::new(group, Family::Open, 0).range();
@@ -81,12 +83,7 @@ pub(crate) fn visit(
     if from >= end {
         return Ok(());
     }
-    let mut last = None;
-    reader.visit(&(from, end), |key, _| {
-        let uid = KeyReader::new(key)?.uid()?;
-        if last.replace(uid) == Some(uid) {
-            return Ok(ControlFlow::Continue(()));
-        }
+    let mut visit_run = |uid: RunUid| -> Result<ControlFlow<()>, StoreError> {
         let info = info::get(reader, group, uid)?.ok_or(StoreError::Missing { what: "info", uid })?;
         let (head, _) = head::get(reader, group, uid)?.ok_or(StoreError::Missing { what: "head", uid })?;
         let digest = *digest(&info, &head);
@@ -95,7 +92,10 @@ pub(crate) fn visit(
         let mut flow = ControlFlow::Continue(());
         step::visit(reader, group, uid, |step, row| {
             if is_open(&row.0) {
-                let state = step::with_values(reader, group, uid, row)?;
+                let state = match unless_damaged(step::with_values(reader, group, uid, row))? {
+                    Some(state) => state,
+                    None => step::row(reader, group, uid, &step)?.ok_or(StoreError::Missing { what: "step", uid })?.0,
+                };
                 let (namespace, run_id) = (info.namespace.clone(), info.run_id.clone());
                 flow = visit(OpenStep {
                     uid,
@@ -113,5 +113,16 @@ pub(crate) fn visit(
             Ok(flow)
         })?;
         Ok(flow)
+    };
+    let mut last = None;
+    reader.visit(&(from, end), |key, _| {
+        let uid = KeyReader::new(key)?.uid()?;
+        if last.replace(uid) == Some(uid) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        match visit_run(uid) {
+            Err(error) if skips_damaged && error.is_damage() => Ok(ControlFlow::Continue(())),
+            flow => flow,
+        }
     })
 }
