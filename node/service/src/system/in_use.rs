@@ -167,6 +167,43 @@ pub async fn open_parents(
     Ok(warnings)
 }
 
+/// The definitions that the versions of a namespace's open runs name, each with one such run. `None` if there are too many runs to read.
+pub async fn named_by_open_runs(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    state: &Draft<'_>,
+    namespace: &str,
+) -> Result<Option<BTreeMap<DefinitionKey, String>>, Status> {
+    let mut request = v1::ListRunsRequest {
+        namespace: namespace.to_owned(),
+        statuses: OPEN.iter().map(|status| *status as i32).collect(),
+        page_size: 1_000,
+        ..v1::ListRunsRequest::default()
+    };
+    let (mut seen, mut named) = (BTreeSet::<(String, u64)>::new(), BTreeMap::new());
+    for _ in 0..PAGES_MAX {
+        let page = list_runs(context, request_context, request.clone()).await?;
+        for run in page.runs {
+            let (version, listed) = ((run.workflow.clone(), run.workflow_version), (run.namespace.as_str(), run.run_id.as_str()));
+            if seen.contains(&version) || presence(context, request_context, listed, &run.run_uid).await? != RunPresence::Active {
+                continue;
+            }
+            seen.insert(version);
+            let stored = state.workflow(namespace, &run.workflow, run.workflow_version).map_err(|error| errors::internal(&error))?;
+            let Some(stored) = stored else { continue };
+            let key = DefinitionKey { kind: Kind::of::<v1::Workflow>(), namespace: stored.namespace, name: stored.name };
+            for used in named_by(&StoredDefinition { key, encoded: stored.workflow }) {
+                named.insert(used, run.run_id.clone());
+            }
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(Some(named));
+        }
+        request.page_token = page.next_page_token;
+    }
+    Ok(None)
+}
+
 /// Names some users of a definition, as far as the caller may see them.
 fn listed(used: &DefinitionKey, users: &[&DefinitionKey]) -> String {
     let may_see = |user: &&&DefinitionKey| {

@@ -150,6 +150,23 @@ async fn pipelines_with_one_set_do_not_prune_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pruning_keeps_what_the_older_version_of_an_open_run_names() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let parent = workflow("parent", "{id: go, signal: {name: go}}, {id: a, needs: [go], workflow: {name: child}}");
+    user.ends(true, SYNC, &[parent, plain("child")].concat());
+    user.ok("start parent --id open");
+    let sync = format!("{SYNC} --keep-in-use");
+    // The parent is changed first, and then removed.
+    for remaining in ["parent", "new"] {
+        has(&user.ends(true, &sync, &plain(remaining)), &["`open` may need workflow `child`"]);
+    }
+    user.ok("runs signal open go");
+    user.until_run("open", "succeeded").await;
+    has(&user.ends(true, &sync, &plain("new")), &["workflow parent deleted", "workflow child deleted"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_open_run_delays_only_the_pruning_of_what_it_needs() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);

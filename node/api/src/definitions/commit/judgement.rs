@@ -162,7 +162,7 @@ impl Judgement {
             let lacking = known.iter().filter(is_member).map(|(key, _)| key).filter(|key| !named.contains(*key)).collect();
             let mut pruning = Pruning::of(commit, set, &of_definitions, lacking);
             if commit.keep_in_use {
-                pruning.keep_in_use(context, request_context, &before).await?;
+                pruning.keep_in_use(context, request_context, &before, set).await?;
             }
             let recorded = (context.system.format() >= Format::V6).then_some(&of_definitions);
             judged.commit.sets = set.changed(named.iter().chain(pruning.kept), recorded);

@@ -6,7 +6,11 @@ use quorus_node_request::{definitions::resource, wire::RequestContext};
 use quorus_node_service::{ServiceContext, system::in_use};
 use quorus_node_state::system::{DefinitionKey, Draft};
 use quorus_proto::v1;
-use quorus_spec::{Problem, applying::pruning, text::plural};
+use quorus_spec::{
+    Problem,
+    applying::{Kind, pruning},
+    text::plural,
+};
 use tonic::{Code, Status};
 
 use super::{part, set::Set};
@@ -48,14 +52,38 @@ impl<'k> Pruning<'k> {
         found
     }
 
-    /// Keeps the workflows that have open runs, and all that they name, because these runs may still need it.
+    /// Keeps the workflows that have open runs, and all that the versions of open runs name, because these runs may still need it.
     pub(super) async fn keep_in_use(
         &mut self,
         context: &ServiceContext,
         request_context: &RequestContext,
         before: &Draft<'_>,
+        set: &Set,
     ) -> Result<(), Status> {
         let mut kept = Vec::new();
+        let mut by_namespace = BTreeMap::<String, Vec<&'k DefinitionKey>>::new();
+        for namespace in set.namespaces().collect::<BTreeSet<_>>() {
+            let workflows = DefinitionKey { kind: Kind::of::<v1::Workflow>(), namespace: namespace.to_owned(), name: String::new() };
+            if part::permitted(&workflows, "List").is_err() {
+                continue;
+            }
+            for &key in &self.deleted {
+                let may_be_named = matches!(key.kind.noun, "limit" | "secret") || (key.kind.is_workflow() && key.namespace == namespace);
+                if may_be_named && part::permitted(key, "Delete").is_ok() {
+                    by_namespace.entry(namespace.to_owned()).or_default().push(key);
+                }
+            }
+        }
+        for (namespace, keys) in by_namespace {
+            let named = in_use::named_by_open_runs(context, request_context, before, &namespace).await?;
+            for key in keys {
+                let message = match &named {
+                    Some(named) => named.get(key).map(|run| format!("in namespace `{namespace}`, the open run `{run}` may need {key}")),
+                    None => Some(format!("namespace `{namespace}` has too many open runs to find out whether one needs {key}")),
+                };
+                kept.extend(message.map(|message| (key, message)));
+            }
+        }
         for key in self.deleted.clone() {
             if !key.kind.is_workflow() || part::permitted(key, "Delete").is_err() {
                 continue;
@@ -74,7 +102,7 @@ impl<'k> Pruning<'k> {
         while let Some((key, message)) = kept.pop() {
             let Some(position) = self.deleted.iter().position(|deleted| *deleted == key) else { continue };
             self.kept.push(self.deleted.remove(position));
-            self.warn("deletion-delayed", message, "it stays in the set, and the first pruning after the runs deletes it");
+            self.warn("deletion-delayed", message, "it stays in the set; to delete it, prune again after the runs, with the same flags");
             let named = self.deleted.iter().copied().filter(|used| users.get(*used).is_some_and(|users| users.contains(key)));
             kept.extend(named.map(|used| (used, format!("{used} is named by {key}, which open runs may need"))));
         }
