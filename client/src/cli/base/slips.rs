@@ -28,7 +28,10 @@ pub(crate) fn hint(error: &clap::Error, cli: &Command, arguments: &[String]) -> 
             called_subcommand(cli, arguments).filter(|command| takes_file(command))?;
             let place = arguments.iter().position(|argument| argument == given)?;
             let mut meant: Vec<String> = arguments.iter().map(|argument| shell_word(argument)).collect();
-            meant.insert(place, "-f".to_owned());
+            let files = arguments[place..].iter().take_while(|argument| !argument.starts_with('-') && names::is_file(argument)).count();
+            for word in meant.iter_mut().skip(place).take(files.max(1)) {
+                word.insert_str(0, "-f ");
+            }
             Some(format!("files are given with -f: `quorus {}`", meant.join(" ")))
         }
         ErrorKind::InvalidSubcommand => {
@@ -94,6 +97,7 @@ mod tests {
     #[test]
     fn a_file_without_its_flag_is_told_where_it_belongs() {
         assert_eq!(hint("validate release.yaml").as_deref(), Some("files are given with -f: `quorus validate -f release.yaml`"));
+        assert_eq!(hint("validate a.json b.json").as_deref(), Some("files are given with -f: `quorus validate -f a.json -f b.json`"));
         assert_eq!(hint("apply -y a.yaml").as_deref(), Some("files are given with -f: `quorus apply -y -f a.yaml`"));
         assert_eq!(hint("workflows list release.yaml"), None, "it takes no file");
         assert_eq!(hint("validate release"), None);

@@ -208,6 +208,7 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         let cancel = self.draft.current(instance).and_then(|state| state.child.as_ref()).and_then(|child| child.cancel.clone());
         let is_stopping = self.is_stopping(instance);
+        let is_unknown = failure.as_ref().is_some_and(Failure::tells_of_unknown_result);
         let failure = match (cancel, status) {
             (Some(_), _) if is_stopping => return self.end(instance, End { failure, ..End::of(StepStatus::Cancelled) }),
             // The step is not being stopped, so only its own timeout can have cancelled the child
@@ -223,6 +224,7 @@ impl<'d> Decider<'_, 'd, '_> {
                 failed(failure_type::CHILD_FAILED, format!("{CHILD_FAILED}{}", below.as_deref().unwrap_or(message)))
             }
         };
+        let failure = if is_unknown { failure.with_unknown_result() } else { failure };
         match self.next_try(instance, &failure).filter(|_| !is_stopping) {
             Some(delay) => {
                 let retry_at = self.context.now.plus(delay);

@@ -19,10 +19,11 @@ pub(super) fn terminate(decider: &mut Decider<'_, '_, '_>, principal: &Principal
         status @ (RunStatus::Succeeded | RunStatus::Failed | RunStatus::Cancelled) => return Err(Rejection::RunEnded(status)),
     }
     decider.cut_everything();
+    let failure = decider.failure_for_parent(None);
     decider.push(EventKind::RunEnded {
         status: RunStatus::Terminated,
         output: None,
-        failure: None,
+        failure,
         principal: Some(principal.clone()),
         reason: reason.to_owned(),
     });

@@ -133,7 +133,7 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
         biased;
         answer = auth::send(services, attempt, request.auth.as_ref(), call) => answer,
         stop = attempt.out_of_time() => return match stop {
-            Stop::Draining { .. } if once => Fault::new("QuorusHttpInterrupted", "the node stopped in the middle of the call").non_retryable().ending(),
+            Stop::Draining { .. } if once => Fault::new("QuorusHttpInterrupted", "the node was drained or stopped in the middle of the call").non_retryable().ending(),
             // The next attempt calls again, with the same idempotency key.
             Stop::Draining { .. } => released(None),
             Stop::Cancelled { .. } | Stop::LeaseLost => cancelled(false),

@@ -86,6 +86,10 @@ impl<'d> Decider<'_, 'd, '_> {
         match outcome {
             // A success counts even if the attempt was asked to stop: the work is done.
             Outcome::Succeeded(output) => Next::Succeed(output.clone()),
+            // The request to stop may have caused the failure, so the result is unknown.
+            Outcome::Failed(failure) if stopping && task.fail_on_crash && task.builtin.is_none() && !failure.nothing_done => {
+                Next::Cancel(Some(failure.clone()))
+            }
             Outcome::Failed(failure) | Outcome::TimedOut(failure) => {
                 let failures = state.failures + 1;
                 let retry = is_retryable(&task.retry, failure) && failures < task.retry.max_attempts;

@@ -8,7 +8,7 @@ use crate::{
     BuiltIn, EventKind, Failure, Outcome, Payload, PlannedStep, PlannedTask, RunInfo, StepState, StepStatus,
     decide::{Decider, reserved},
     failure_type,
-    run::{Instance, States},
+    run::{Instance, States, in_scope},
 };
 
 impl PlannedStep {
@@ -27,6 +27,27 @@ impl PlannedStep {
         (state.status == StepStatus::Awaiting && state.restores > 0 && state.suspension().is_none())
             || (is_between_attempts(state) && self.may_have_run(info, Some(state), restores))
     }
+}
+
+/// Failures with which a worker reports that a command or container did not come to its own end.
+const CUT_OFF: &[&str] = &["ContainerLost", "Evicted", "OutOfMemory", "ProcessLost", "Signal"];
+
+fn is_result_unknown(step: &PlannedStep, state: &StepState) -> bool {
+    if !matches!(state.status, StepStatus::Failed | StepStatus::Cancelled) {
+        return false;
+    }
+    // A terminated run does not wait for its child, so it can't know what that was executing.
+    if state.owes() == Some(crate::Owed::CancelChild) || state.failure.as_ref().is_some_and(Failure::tells_of_unknown_result) {
+        return true;
+    }
+    let Some(task) = step.kind.task().filter(|task| task.fail_on_crash && state.in_doubt) else { return false };
+    let kind = state.failure.as_ref().map_or("", |failure| failure.kind.as_str());
+    let was_stopped = state.status == StepStatus::Cancelled;
+    if task.builtin == Some(BuiltIn::Http) {
+        // For a call, `on_crash` is only about a lost node or a restore.
+        return kind == failure_type::HTTP_INTERRUPTED || (was_stopped && (state.preemptions > 0 || state.restores > 0));
+    }
+    was_stopped || kind.starts_with("Quorus") || CUT_OFF.contains(&kind)
 }
 
 fn is_between_attempts(state: &StepState) -> bool {
@@ -51,6 +72,33 @@ impl<'d> Decider<'_, 'd, '_> {
             self.withhold(instance);
         }
         withholds
+    }
+
+    /// True if this entry is or contains a step with `on_crash: fail` whose result is unknown, also in a child run.
+    pub(in crate::decide) fn has_unknown_result(&self, instance: &Instance<'d>) -> bool {
+        let plan = self.draft.run.plan();
+        let Some(state) = self.draft.current(instance) else { return false };
+        if instance.has_items() {
+            let item = |position| Instance::of(plan, &instance.id.item(position)).filter(|item| self.draft.current(item).is_some());
+            return (0..u32::MAX).map_while(item).any(|item| self.has_unknown_result(&item));
+        }
+        if instance.step.body.is_empty() {
+            return is_result_unknown(instance.step, state);
+        }
+        let scope = Some(instance.id.clone());
+        let mut inner = instance.step.body.iter().filter_map(|&index| Instance::of(plan, &in_scope(&scope, &plan.steps[index])));
+        inner.any(|inner| self.has_unknown_result(&inner))
+    }
+
+    /// The failure to record at the end of a run that has not succeeded. It tells the parent of an unknown result.
+    pub(in crate::decide) fn failure_for_parent(&self, failure: Option<Failure>) -> Option<Failure> {
+        let (plan, head) = (self.draft.run.plan(), self.draft.head());
+        let mut steps = plan.body.iter().chain(plan.finally.iter()).filter_map(|&index| Instance::of(plan, &plan.steps[index].id));
+        if head.parent.is_none() || !steps.any(|step| self.has_unknown_result(&step)) {
+            return failure;
+        }
+        let failure = failure.or_else(|| head.failure.clone());
+        Some(failure.unwrap_or_else(|| reserved(failure_type::INTERRUPTED, "the run was stopped")).with_unknown_result())
     }
 
     fn withhold(&mut self, instance: &Instance<'d>) {
