@@ -57,8 +57,13 @@ pub fn failing_sentence(name: &str) -> String {
     format!("the background task {name} has failed at least {FAILING_FROM} times in the last {minutes} minutes: see the node's log")
 }
 
+/// Repeats a name from `quorus-node-base`, which depends on this crate.
+mod names {
+    pub(super) const BACKGROUND_FAILURES: &str = "quorus_background_task_failures_total";
+}
+
 pub(crate) fn count_in_metric(name: &'static str) {
-    metrics::counter!("quorus_background_task_failures_total", "name" => name).increment(1);
+    metrics::counter!(names::BACKGROUND_FAILURES, "name" => name).increment(1);
 }
 
 impl Tasks {
