@@ -183,13 +183,13 @@ impl<'w> World<'w> {
                 self.later(0, Command::ChildStarted { step: step.clone(), child });
                 let (status, failure) = (world.run.head().status, world.run.head().failure.clone());
                 let no_return = world.run.head().no_return > 0;
-                self.later(3_000, Command::ChildEnded { step, child, status, output: None, failure, no_return });
+                self.later(3_000, Command::ChildEnded { step, child, status, output: None, failure, no_return, unknown_result: false });
             }
             EventKind::ChildCancelRequested { step, .. } => {
                 if let Some(child) = self.run.step(step).and_then(|state| state.child.as_ref()).map(|child| child.uid) {
                     let step = step.clone();
                     let (status, output, failure) = (RunStatus::Cancelled, None, None);
-                    self.later(50, Command::ChildEnded { step, child, status, output, failure, no_return: false });
+                    self.later(50, Command::ChildEnded { step, child, status, output, failure, no_return: false, unknown_result: false });
                 }
             }
             EventKind::SlotRequested { .. } => self.later(50, Command::SlotGranted),

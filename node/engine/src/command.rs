@@ -246,6 +246,8 @@ pub enum Command {
         failure: Option<Failure>,
         /// True if the child run is past a point of no return. Then the parent is, too.
         no_return: bool,
+        /// See [`crate::RunHead::unknown_result`].
+        unknown_result: bool,
     },
     /// The answer that a child run can't be started.
     ChildRefused {
@@ -471,7 +473,7 @@ pub struct Context<'a> {
     /// Usage of all runs of the workflow in the current hour, day or month, in the budget's unit
     /// and as far as this leader knows. Read only if the budget counts per hour, day or month.
     pub used_by_all: f64,
-    /// The approvals in the workflows that the steps start. Read only to skip a step or to migrate.
+    /// The approvals in the workflows that the steps start. Read only to skip a step, to migrate or to terminate.
     pub behind: &'a ApprovalsBehind,
     /// The era of the cluster, which is a part of each [`crate::Token`].
     pub era: u32,

@@ -163,6 +163,8 @@ pub enum EventKind {
         principal: Option<Principal>,
         /// Reason for the termination.
         reason: String,
+        /// True if a child run ended with an unknown result of a task with `on_crash: fail`, in it or below it.
+        unknown_result: bool,
     },
     /// A group, an item or an iteration starts its steps, or a `for_each` or `repeat` starts its
     /// items.
@@ -304,6 +306,8 @@ pub enum EventKind {
         status: RunStatus,
         /// Why the child run failed.
         failure: Option<Failure>,
+        /// The `unknown_result` of the child run.
+        unknown_result: bool,
     },
     /// The parent run has recorded the end of this run.
     ParentNotified,

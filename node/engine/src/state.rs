@@ -256,6 +256,9 @@ pub struct RunHead {
     pub rewinds_to: Option<StepId>,
     /// Number of steps that are past a point of no return.
     pub no_return: u32,
+    /// True if a child run ended with an unknown result of a task with `on_crash: fail`, in it or below it. No `retry` above
+    /// it applies then.
+    pub unknown_result: bool,
     /// Number of signals that no step has taken.
     pub signals_unread: u32,
     /// The concurrency slot of the run, if it needs one.
@@ -366,6 +369,8 @@ pub struct StepState {
     pub approvals: Vec<Approval>,
     /// True if the step is past its point of no return, so that the run can't go back.
     pub no_return: bool,
+    /// True if a child run of the step has reported an unknown result.
+    pub unknown_result: bool,
     /// Position of the worker pool that the task currently uses.
     pub pool: u32,
     /// Preemptions that happened in earlier pools. They don't count against the current pool.

@@ -101,7 +101,14 @@ mod tests {
         let mut replica = ShardReplica::new(Arc::new(MemoryDisk::new()), 1, Box::new(changes.clone()));
         let started = || vec![EventKind::RunStarted(Box::default())];
         let ended = || {
-            vec![EventKind::RunEnded { status: RunStatus::Succeeded, output: None, failure: None, principal: None, reason: String::new() }]
+            vec![EventKind::RunEnded {
+                status: RunStatus::Succeeded,
+                output: None,
+                failure: None,
+                principal: None,
+                reason: String::new(),
+                unknown_result: false,
+            }]
         };
         assert!(!replica.is_urgent(&decision(7, 0, started())), "nobody watches the run");
         assert!(!replica.is_urgent(&decision(7, 4, ended())));

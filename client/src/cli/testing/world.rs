@@ -421,7 +421,7 @@ pub(super) fn failure(fail: &Fail) -> Failure {
 }
 
 fn child_ended(step: &StepId, child: RunUid, status: RunStatus, output: Option<Payload>, failure: Option<Failure>) -> Command {
-    Command::ChildEnded { step: step.clone(), child, status, output, failure, no_return: false }
+    Command::ChildEnded { step: step.clone(), child, status, output, failure, no_return: false, unknown_result: false }
 }
 
 impl Delay {

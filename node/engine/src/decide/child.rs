@@ -43,6 +43,8 @@ pub(super) struct Ended<'c> {
     pub(super) refused: bool,
     /// The child run is past a point of no return.
     pub(super) no_return: bool,
+    /// See [`crate::RunHead::unknown_result`].
+    pub(super) unknown_result: bool,
 }
 
 /// The child run ended. A repeated answer changes nothing.
@@ -53,7 +55,8 @@ pub(super) fn ended(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: Run
     }
     let is_unrepaired = known.again && !known.started && known.cancel.is_none() && ended.status != RunStatus::Succeeded;
     let failure = ended.failure.clone().filter(|_| !is_unrepaired);
-    decider.push(EventKind::ChildEnded { step: step.clone(), status: ended.status, failure });
+    let unknown_result = ended.unknown_result && !is_unrepaired;
+    decider.push(EventKind::ChildEnded { step: step.clone(), status: ended.status, failure, unknown_result });
     let waits = decider.draft.current(&instance).is_some_and(|state| state.status == StepStatus::Running);
     // A child run that its parent abandoned does not bind the parent.
     if ended.no_return && (waits || known.cancel.is_some()) {
@@ -177,7 +180,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// Ends the step or retries it, after its child run ended.
     fn after_child(&mut self, instance: &Instance<'d>, ended: Ended<'_>) {
-        let Ended { status, output: value, failure, refused, no_return: _ } = ended;
+        let Ended { status, output: value, failure, refused, .. } = ended;
         let failed = |kind: &str, message: String| Failure { message, ..failure.clone().unwrap_or_else(|| reserved(kind, "")) };
         if instance.undoes {
             // A child run that has undone its work ends as cancelled or failed. For the
@@ -208,7 +211,6 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         let cancel = self.draft.current(instance).and_then(|state| state.child.as_ref()).and_then(|child| child.cancel.clone());
         let is_stopping = self.is_stopping(instance);
-        let is_unknown = failure.as_ref().is_some_and(Failure::tells_of_unknown_result);
         let failure = match (cancel, status) {
             (Some(_), _) if is_stopping => return self.end(instance, End { failure, ..End::of(StepStatus::Cancelled) }),
             // The step is not being stopped, so only its own timeout can have cancelled the child
@@ -224,7 +226,7 @@ impl<'d> Decider<'_, 'd, '_> {
                 failed(failure_type::CHILD_FAILED, format!("{CHILD_FAILED}{}", below.as_deref().unwrap_or(message)))
             }
         };
-        let failure = if is_unknown { failure.with_unknown_result() } else { failure };
+        let failure = self.with_unknown_result(instance, failure);
         match self.next_try(instance, &failure).filter(|_| !is_stopping) {
             Some(delay) => {
                 let retry_at = self.context.now.plus(delay);

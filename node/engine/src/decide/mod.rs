@@ -144,17 +144,30 @@ impl<'d> Decider<'_, 'd, '_> {
             }
             Command::Annotate { principal, text, incident } => repair::annotate(self, principal, text, *incident),
             Command::ChildStarted { step, child } => child::started(self, step, *child),
-            Command::ChildEnded { step, child, status, output, failure, no_return } => {
+            Command::ChildEnded { step, child, status, output, failure, no_return, unknown_result } => {
                 let (output, failure) = (output.as_ref(), failure.clone());
-                let ended = child::Ended { status: *status, output, failure, refused: false, no_return: *no_return };
+                let ended = child::Ended {
+                    status: *status,
+                    output,
+                    failure,
+                    refused: false,
+                    no_return: *no_return,
+                    unknown_result: *unknown_result,
+                };
                 child::ended(self, step, *child, ended)
             }
             Command::ChildRefused { step, child, failure } => {
                 let kind =
                     if failure.kind == failure_type::POLICY_DENIED { failure_type::POLICY_DENIED } else { failure_type::CHILD_REFUSED };
                 let failure = Failure { kind: kind.to_owned(), ..failure.clone() };
-                let ended =
-                    child::Ended { status: RunStatus::Failed, output: None, failure: Some(failure), refused: true, no_return: false };
+                let ended = child::Ended {
+                    status: RunStatus::Failed,
+                    output: None,
+                    failure: Some(failure),
+                    refused: true,
+                    no_return: false,
+                    unknown_result: false,
+                };
                 child::ended(self, step, *child, ended)
             }
             Command::ParentNotified => {

@@ -138,7 +138,7 @@ impl Decider<'_, '_, '_> {
     }
 
     fn end_run(&mut self, status: RunStatus, output: Option<Payload>, failure: Option<Failure>) {
-        let failure = if status == RunStatus::Succeeded { failure } else { self.failure_for_parent(failure) };
-        self.push(EventKind::RunEnded { status, output, failure, principal: None, reason: String::new() });
+        let unknown_result = self.reports_unknown_result();
+        self.push(EventKind::RunEnded { status, output, failure, principal: None, reason: String::new(), unknown_result });
     }
 }

@@ -19,13 +19,14 @@ pub(super) fn terminate(decider: &mut Decider<'_, '_, '_>, principal: &Principal
         status @ (RunStatus::Succeeded | RunStatus::Failed | RunStatus::Cancelled) => return Err(Rejection::RunEnded(status)),
     }
     decider.cut_everything();
-    let failure = decider.failure_for_parent(None);
+    let unknown_result = decider.reports_unknown_result();
     decider.push(EventKind::RunEnded {
         status: RunStatus::Terminated,
         output: None,
-        failure,
+        failure: None,
         principal: Some(principal.clone()),
         reason: reason.to_owned(),
+        unknown_result,
     });
     Ok(())
 }

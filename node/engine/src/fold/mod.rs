@@ -41,8 +41,9 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
         EventKind::RunStarted(info) => run::started(head, event.time, info),
         EventKind::RunFailing { failure } => run::failing(head, failure),
         EventKind::RunCancelRequested { principal, reason, compensate } => run::cancel_requested(head, principal, reason, *compensate),
-        EventKind::RunEnded { status, output, failure, principal, reason } => {
+        EventKind::RunEnded { status, output, failure, principal, reason, unknown_result } => {
             run::ended(head, event.time, *status, output, failure, principal, reason);
+            head.unknown_result = *unknown_result;
         }
         EventKind::StepQueued { step, input, queue, priority, schedule_deadline, step_deadline } => {
             let state = state.step(step)?;
@@ -174,7 +175,9 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             state.step_deadline = None;
             scope::with_child(state, |child| child.cancel = Some(reason.clone()));
         }
-        EventKind::ChildEnded { step, status, failure } => scope::child_ended(state.step(step)?, *status, failure),
+        EventKind::ChildEnded { step, status, failure, unknown_result } => {
+            scope::child_ended(state.step(step)?, *status, failure, *unknown_result)
+        }
         EventKind::ParentNotified => head.parent_notified = true,
         EventKind::SlotRequested { key, limit, on_conflict, deadline } => run::slot_requested(head, key, *limit, *on_conflict, *deadline),
         EventKind::SlotGranted => run::slot_granted(head),

@@ -71,7 +71,8 @@ pub(super) fn child_requested(state: &mut StepState, time: Timestamp, attempt: u
     state.child = Some(Box::new(child));
 }
 
-pub(super) fn child_ended(state: &mut StepState, status: RunStatus, failure: &Option<Failure>) {
+pub(super) fn child_ended(state: &mut StepState, status: RunStatus, failure: &Option<Failure>, unknown_result: bool) {
+    state.unknown_result |= unknown_result;
     with_child(state, |child| child.ended = Some(status));
     if failure.is_some() {
         state.failure.clone_from(failure);

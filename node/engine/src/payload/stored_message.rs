@@ -6,9 +6,6 @@
 use super::Failure;
 use crate::StepId;
 
-/// In the failure of a child run, this forbids each `retry` of the runs above it.
-const UNKNOWN_RESULT: &str = "; not retried, because a step with `on_crash: fail` may have had an effect";
-
 /// How the message of a step begins whose child run failed.
 pub(crate) const CHILD_FAILED: &str = "the child run failed: ";
 /// Stands before the name of each policy in a denial.
@@ -21,18 +18,6 @@ const STEP: &str = "step ";
 const FAILED: &str = " failed: ";
 
 impl Failure {
-    pub(crate) fn tells_of_unknown_result(&self) -> bool {
-        self.message.contains(UNKNOWN_RESULT)
-    }
-
-    pub(crate) fn with_unknown_result(mut self) -> Self {
-        if !self.tells_of_unknown_result() {
-            self.message.push_str(UNKNOWN_RESULT);
-        }
-        self.non_retryable = true;
-        self
-    }
-
     /// Builds the failure of a run, container or item from the failure of a step in it. The details are left out,
     /// since they are stored with the step.
     pub(crate) fn of_step(self, step: &StepId) -> Self {

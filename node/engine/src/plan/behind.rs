@@ -20,6 +20,8 @@ pub struct WorkflowApprovals {
     /// Name of a workflow whose definition is lost, if there is one. Nobody can tell which
     /// approvals it asked for.
     pub lost: Option<String>,
+    /// True if a task of a worker has `on_crash: fail` there.
+    pub fail_on_crash: bool,
 }
 
 /// The result of looking for a workflow's definition.
@@ -84,6 +86,8 @@ pub fn approvals_behind<E>(
                 FoundDefinition::Nothing => continue,
             };
             seen.insert(workflow);
+            asked.fail_on_crash |=
+                plan.steps.iter().filter_map(|step| step.kind.task()).any(|task| task.fail_on_crash && task.builtin.is_none());
             // Approvals in `finally` and `on_attention` hold up nothing.
             for step in plan.steps.iter().filter(|step| step.role == Role::Body) {
                 match &step.kind {

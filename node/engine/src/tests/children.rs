@@ -72,7 +72,15 @@ fn an_approval_in_a_child_is_not_evaded_by_skipping_the_child_however_it_ended()
             world.start();
             let child = world.state("it").child.as_ref().unwrap().uid;
             world
-                .act(&Command::ChildEnded { step: StepId::from("it"), child, status, output: None, failure: None, no_return: false })
+                .act(&Command::ChildEnded {
+                    step: StepId::from("it"),
+                    child,
+                    status,
+                    output: None,
+                    failure: None,
+                    no_return: false,
+                    unknown_result: false,
+                })
                 .unwrap();
             assert_eq!(world.run.head().status, RunStatus::NeedsAttention);
             for (roles, missing) in [(&["guests"][..], "managers"), (&["managers"], "owners")] {
@@ -166,6 +174,7 @@ fn who_was_asked_in_a_child_is_not_asked_again_when_it_can_not_be_undone() {
         output: None,
         failure: None,
         no_return: false,
+        unknown_result: false,
     };
     world.act(&ended("it", uid, RunStatus::Succeeded)).unwrap();
     let undo = world.state("it:compensate").child.as_ref().unwrap().uid;
@@ -188,5 +197,20 @@ fn a_workflow_that_starts_itself_fails_at_depth_1000() {
         let failure = run.head().failure.as_ref().map(|failure| failure.kind.as_str());
         assert_eq!(failure, (depth == 1_000).then_some("QuorusChildRefused"));
         info.ancestry = Some(Box::new(crate::Ancestry::of_child(&info, run.head(), &plan, &"again".into())));
+    }
+}
+
+#[test]
+fn a_terminated_run_reports_an_unknown_result_only_if_its_child_has_a_task_that_runs_once() {
+    for (fail_on_crash, format, reported) in [(true, 6, true), (false, 6, false), (true, 5, false)] {
+        let task = crate::TaskDefinition { task_type: "pay".to_owned(), fail_on_crash, ..Default::default() };
+        let below = planned(&of(vec![step("pay", Kind::Task(task))]));
+        let plan = planned(&of(vec![step("it", child("below", ""))]));
+        let Ok(behind) = approvals_behind(&plan, &BTreeMap::new(), |_, _| Ok::<_, Infallible>(FoundDefinition::Plan(below.clone())));
+        let info = crate::RunInfo { parent: Some(crate::Parent::default()), ..Default::default() };
+        let mut world = World { behind, format, ..World::new(plan, info) };
+        world.start();
+        world.act(&Command::Terminate { principal: person(&[]), reason: String::new() }).unwrap();
+        assert_eq!(world.run.head().unknown_result, reported);
     }
 }

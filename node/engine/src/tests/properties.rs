@@ -225,7 +225,15 @@ impl World {
     fn child(&mut self, step: &StepId, how: u8) {
         let child = self.run.step(step).and_then(|state| state.child.as_ref()).map_or(RunUid(7), |child| child.uid);
         let step = step.clone();
-        let ended = |status, failure| Command::ChildEnded { step: step.clone(), child, status, output: None, failure, no_return: how == 5 };
+        let ended = |status, failure| Command::ChildEnded {
+            step: step.clone(),
+            child,
+            status,
+            output: None,
+            failure,
+            no_return: how == 5,
+            unknown_result: false,
+        };
         let command = match how {
             0 => Command::ChildRefused { step: step.clone(), child, failure: Failure::default() },
             1 => ended(RunStatus::Failed, Some(Failure::default())),
@@ -292,7 +300,16 @@ impl World {
                 self.act(&Command::Lease { step, worker: worker("w") }).unwrap();
             } else if let Some((step, child)) = self.waiting_child() {
                 let status = if step.undoes().is_some() { RunStatus::Cancelled } else { RunStatus::Succeeded };
-                self.act(&Command::ChildEnded { step, child, status, output: None, failure: None, no_return: false }).unwrap();
+                self.act(&Command::ChildEnded {
+                    step,
+                    child,
+                    status,
+                    output: None,
+                    failure: None,
+                    no_return: false,
+                    unknown_result: false,
+                })
+                .unwrap();
             } else if let Some(step) = self.first(StepStatus::Awaiting) {
                 match &self.run.planned(&step).unwrap().kind {
                     PlannedKind::Approval(_) => self.approve(&step, true),

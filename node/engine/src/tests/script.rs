@@ -116,7 +116,7 @@ impl Script {
         }
         let step = StepId::from(args.at(0));
         let reason = plain(args.at(1));
-        let no_return = args.flag("no_return");
+        let (no_return, unknown_result) = (args.flag("no_return"), args.flag("unknown_result"));
         let child = self.world().run.step(&step).and_then(|state| state.child.as_ref()).map(|child| child.uid).unwrap_or_default();
         match word {
             "approve" | "reject" => return Command::Approve { step, approve: word == "approve", principal: principal(), reason },
@@ -129,17 +129,33 @@ impl Script {
             }
             "child_ok" => {
                 let output = args.positional.get(1).filter(|text| *text != "no_return").map(|text| payload(text));
-                return Command::ChildEnded { step, child, status: RunStatus::Succeeded, output, failure: None, no_return };
+                return Command::ChildEnded { step, child, status: RunStatus::Succeeded, output, failure: None, no_return, unknown_result };
             }
             "child_cancelled" => {
-                return Command::ChildEnded { step, child, status: RunStatus::Cancelled, output: None, failure: None, no_return };
+                return Command::ChildEnded {
+                    step,
+                    child,
+                    status: RunStatus::Cancelled,
+                    output: None,
+                    failure: None,
+                    no_return,
+                    unknown_result,
+                };
             }
             "child_terminated" => {
-                return Command::ChildEnded { step, child, status: RunStatus::Terminated, output: None, failure: None, no_return };
+                return Command::ChildEnded {
+                    step,
+                    child,
+                    status: RunStatus::Terminated,
+                    output: None,
+                    failure: None,
+                    no_return,
+                    unknown_result,
+                };
             }
             "child_failed" => {
                 let failure = Some(Failure { kind: "Broken".to_owned(), message: reason, ..Failure::default() });
-                return Command::ChildEnded { step, child, status: RunStatus::Failed, output: None, failure, no_return };
+                return Command::ChildEnded { step, child, status: RunStatus::Failed, output: None, failure, no_return, unknown_result };
             }
             _ => {}
         }

@@ -52,9 +52,14 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
             let without = flag(!compensate, "without compensation");
             format!("run cancelled by {} because: {reason}{without}", principal.subject)
         }
-        EventKind::RunEnded { status, output, failure, principal, reason } => {
+        EventKind::RunEnded { status, output, failure, principal, reason, unknown_result } => {
             let who = principal.as_ref().map(|principal| format!(" by {} because: {reason}", principal.subject)).unwrap_or_default();
-            format!("run ended {status:?}{who}{}{}", value("with", output.as_ref()), self::failure(failure.as_ref()))
+            format!(
+                "run ended {status:?}{who}{}{}{}",
+                value("with", output.as_ref()),
+                self::failure(failure.as_ref()),
+                flag(*unknown_result, "unknown result")
+            )
         }
         EventKind::ScopeStarted { step, attempt, input, total, step_deadline } => {
             let attempt = if *attempt > 1 { format!(" attempt {attempt}") } else { String::new() };
@@ -93,7 +98,9 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::ChildStarted { step } => format!("{step} has its child"),
         EventKind::ChildCancelRequested { step, reason } => format!("{step} cancels its child because: {reason}"),
         EventKind::ChildCompensationRequested { step, .. } => format!("{step} asks its child to undo"),
-        EventKind::ChildEnded { step, status, failure } => format!("{step} child ended {status:?}{}", self::failure(failure.as_ref())),
+        EventKind::ChildEnded { step, status, failure, unknown_result } => {
+            format!("{step} child ended {status:?}{}{}", self::failure(failure.as_ref()), flag(*unknown_result, "unknown result"))
+        }
         EventKind::ParentNotified => "parent notified".to_owned(),
         EventKind::SlotRequested { key, .. } if key == UNBOUNDED_KEY => "run asks whether it may begin".to_owned(),
         EventKind::SlotRequested { key, limit, on_conflict, deadline } => {

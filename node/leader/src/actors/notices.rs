@@ -263,7 +263,14 @@ mod tests {
     }
 
     fn ended(status: RunStatus) -> EventKind {
-        EventKind::RunEnded { status, output: None, failure: Some(Failure::default()), principal: None, reason: String::new() }
+        EventKind::RunEnded {
+            status,
+            output: None,
+            failure: Some(Failure::default()),
+            principal: None,
+            reason: String::new(),
+            unknown_result: false,
+        }
     }
 
     #[test]

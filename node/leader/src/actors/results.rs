@@ -135,7 +135,8 @@ mod tests {
     use super::*;
 
     fn ended(status: RunStatus) -> Event {
-        let kind = EventKind::RunEnded { status, output: None, failure: None, principal: None, reason: String::new() };
+        let kind =
+            EventKind::RunEnded { status, output: None, failure: None, principal: None, reason: String::new(), unknown_result: false };
         Event { time: Timestamp(61_000), kind }
     }
 

@@ -303,6 +303,9 @@ impl RunState {
         }
         let behind = match command {
             Command::Skip { .. } | Command::Migrate { .. } => context.plans.approvals_behind(&context.system, run).map_err(broken)?,
+            Command::Terminate { .. } if run.info().parent.is_some() => {
+                context.plans.approvals_behind(&context.system, run).map_err(broken)?
+            }
             _ => ApprovalsBehind::new(),
         };
         people::check_distinct(command, run, &behind, &context.system, now)?;

@@ -189,7 +189,14 @@ mod tests {
             step_ended("build"),
             EventKind::StepWaiting { step: "nap".into(), until: Timestamp(700), step_deadline: None },
             step_ended("nap"),
-            EventKind::RunEnded { status: RunStatus::Succeeded, output: None, failure: None, principal: None, reason: String::new() },
+            EventKind::RunEnded {
+                status: RunStatus::Succeeded,
+                output: None,
+                failure: None,
+                principal: None,
+                reason: String::new(),
+                unknown_result: false,
+            },
         ];
         let events = (1..).zip(events).map(|(number, kind)| Event { time: Timestamp(100 * number), kind });
 

@@ -1,7 +1,7 @@
 //! Converts what clients and workers send to engine values.
 
 use prost_types::Timestamp as WireTime;
-use quorus_engine::{Failure, Millis, Outcome, Payload, Principal, RunStatus, Timestamp};
+use quorus_engine::{Command, Failure, Millis, Outcome, Payload, Principal, RunStatus, RunUid, StepId, Timestamp};
 use quorus_proto::{peer, v1};
 
 use super::SameName;
@@ -57,9 +57,9 @@ pub fn outcome(result: Option<v1::task_outcome::Result>) -> Option<Outcome> {
     })
 }
 
-/// Converts the end of a child run: status, output, failure, and whether it has passed a point of
-/// no return. `None` if the run has not ended.
-pub fn child_end(end: peer::ChildEnd) -> Option<(RunStatus, Option<Payload>, Option<Failure>, bool)> {
+/// Converts the end of a child run into the command for its parent. `None` if the run has not ended.
+pub fn child_end(step: StepId, child: RunUid, end: peer::ChildEnd) -> Option<Command> {
     let status = run_status(end.status).filter(|status| status.is_final())?;
-    Some((status, end.output.map(payload), end.failure.map(failure), end.no_return))
+    let (output, failure) = (end.output.map(payload), end.failure.map(failure));
+    Some(Command::ChildEnded { step, child, status, output, failure, no_return: end.no_return, unknown_result: end.unknown_result })
 }

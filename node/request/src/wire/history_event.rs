@@ -80,7 +80,7 @@ pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
             wire.run_status = v1::RunStatus::Cancelling.into();
             wire.no_compensate = !compensate;
         }
-        EventKind::RunEnded { status, output, failure: cause, principal: who, reason } => {
+        EventKind::RunEnded { status, output, failure: cause, principal: who, reason, unknown_result: _ } => {
             wire.r#type = EventType::RunEnded.into();
             wire.run_status = run_status(*status).into();
             wire.payload = output.as_ref().map(payload);
@@ -196,7 +196,7 @@ fn child_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.child_run_uid = child.to_string();
             wire.step_status = v1::StepStatus::Running.into();
         }
-        EventKind::ChildEnded { step, status, failure: cause } => {
+        EventKind::ChildEnded { step, status, failure: cause, unknown_result: _ } => {
             of_step(wire, EventType::ChildEnded, step);
             wire.run_status = run_status(*status).into();
             wire.failure = cause.as_ref().map(failure);

@@ -211,6 +211,7 @@ pub fn child_end(head: &RunHead) -> peer::ChildEnd {
         output: head.output.as_ref().map(payload),
         failure: head.failure.as_ref().map(failure),
         no_return: head.no_return > 0,
+        unknown_result: head.unknown_result,
     }
 }
 

@@ -271,13 +271,14 @@ async fn note_end_here(
 ) -> Result<peer::ChildEndedResponse, Status> {
     let parent = message.parent.unwrap_or_default();
     let malformed = || errors::invalid(vec![("end".to_owned(), "is missing or can't be read".to_owned())]);
-    let (status, output, failure, no_return) = message.end.and_then(from_proto::child_end).ok_or_else(malformed)?;
     let (child, step) = (uid(&message.child_uid)?, StepId::from(parent.step.as_str()));
+    let command = message.end.and_then(|end| from_proto::child_end(step.clone(), child, end)).ok_or_else(malformed)?;
     let parent_uid = uid_of_text(&parent.run_uid)?;
-    if step.as_item().is_some() {
+    if let Command::ChildEnded { status, .. } = command
+        && step.as_item().is_some()
+    {
         return note_redriven(context, &led, parent_uid, &step, status).await;
     }
-    let command = Command::ChildEnded { step, child, status, output, failure, no_return };
     match ask_run(&led, &key, Some(parent_uid), Ask::Command(command), None).await {
         // A parent that refuses does not wait for this child, or no longer exists.
         Ok(_) | Err(Refusal::Rejected(_)) => {}

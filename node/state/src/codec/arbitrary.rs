@@ -276,6 +276,7 @@ pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
             compensation_deadline,
             rewinds_to,
             no_return,
+            unknown_result: no_return % 2 == 1,
             signals_unread,
             slot,
             parent,
@@ -367,6 +368,7 @@ pub(crate) fn step_state() -> impl Strategy<Value = StepState> {
                 child: child.map(Box::new),
                 approvals,
                 no_return,
+                unknown_result: pool % 2 == 1,
                 pool,
                 pool_preemptions,
                 restores: pool / 2,
@@ -435,7 +437,12 @@ fn scope_events() -> Vec<BoxedStrategy<EventKind>> {
             .prop_map(|(step, child, run_id)| EventKind::ChildCompensationRequested { step, child: RunUid(child), run_id })
             .boxed(),
         (step_id(), run_status(), option::of(failure()))
-            .prop_map(|(step, status, failure)| EventKind::ChildEnded { step, status, failure })
+            .prop_map(|(step, status, failure)| EventKind::ChildEnded {
+                step,
+                status,
+                failure,
+                unknown_result: status == RunStatus::Cancelled,
+            })
             .boxed(),
     ]
 }
@@ -558,7 +565,14 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
             .prop_map(|(principal, reason, compensate)| EventKind::RunCancelRequested { principal, reason, compensate })
             .boxed(),
         (run_status(), option::of(payload()), option::of(failure()), option::of(principal()), text())
-            .prop_map(|(status, output, failure, principal, reason)| EventKind::RunEnded { status, output, failure, principal, reason })
+            .prop_map(|(status, output, failure, principal, reason)| EventKind::RunEnded {
+                status,
+                output,
+                failure,
+                principal,
+                reason,
+                unknown_result: status == RunStatus::Cancelled,
+            })
             .boxed(),
     ];
     kinds.extend(scope_events());

@@ -178,6 +178,7 @@ fn events() -> Vec<(&'static str, EventKind)> {
                 failure: Some(failure()),
                 principal: Some(principal()),
                 reason: "because".into(),
+                unknown_result: false,
             },
         ),
     ]
@@ -313,7 +314,10 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
             "child_compensation_requested_v1",
             EventKind::ChildCompensationRequested { step: "child:compensate".into(), child: RunUid(77), run_id: "run-1.child".into() },
         ),
-        ("child_ended_v1", EventKind::ChildEnded { step: "child".into(), status: RunStatus::Failed, failure: Some(failure()) }),
+        (
+            "child_ended_v1",
+            EventKind::ChildEnded { step: "child".into(), status: RunStatus::Failed, failure: Some(failure()), unknown_result: false },
+        ),
         ("parent_notified_v1", EventKind::ParentNotified),
         (
             "slot_requested_v1",

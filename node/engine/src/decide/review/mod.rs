@@ -211,8 +211,7 @@ impl<'d> Decider<'_, 'd, '_> {
     fn conclude(&mut self, instance: &Instance<'d>, failure: Option<Failure>) {
         let Some(failure) = failure else { return self.end(instance, End::of(StepStatus::Cancelled)) };
         let scope = Some(instance.id.clone());
-        let has_retry = instance.item.is_none() && instance.step.retry.is_some() && !failure.non_retryable;
-        let failure = if has_retry && self.has_unknown_result(instance) { failure.with_unknown_result() } else { failure };
+        let failure = self.with_unknown_result(instance, failure);
         if matches!(self.handling(instance, &failure), Handling::Nothing) {
             self.end(instance, End { failure: Some(failure.clone()), ..End::of(StepStatus::Failed) });
             return self.failed(instance, failure);
@@ -264,12 +263,11 @@ impl<'d> Decider<'_, 'd, '_> {
     pub(super) fn next_try(&self, instance: &Instance<'d>, failure: &Failure) -> Option<Millis> {
         let policy: &RetryPolicy = instance.step.retry.as_ref()?;
         let failures = self.draft.current(instance)?.failures + 1;
-        (super::task::attempt::is_retryable(policy, failure) && failures < policy.max_attempts && !self.has_unknown_result(instance)).then(
-            || {
-                let delay = backoff::delay(policy, failures, self.context.seed, super::task::attempt::salt(instance, failures));
-                failure.retry_after.map_or(delay, |after| delay.max(after))
-            },
-        )
+        let may_retry = super::task::attempt::is_retryable(policy, failure) && failures < policy.max_attempts;
+        (may_retry && !self.has_unknown_result(instance)).then(|| {
+            let delay = backoff::delay(policy, failures, self.context.seed, super::task::attempt::salt(instance, failures));
+            failure.retry_after.map_or(delay, |after| delay.max(after))
+        })
     }
 
     /// True if a step inside of this scope is past a point of no return, in this try or an earlier

@@ -5,7 +5,7 @@
 
 use super::schedule::GenerationStart;
 use crate::{
-    BuiltIn, EventKind, Failure, Outcome, Payload, PlannedStep, PlannedTask, RunInfo, StepState, StepStatus,
+    BuiltIn, EventKind, Failure, Outcome, Owed, Payload, PlannedStep, PlannedTask, RunInfo, StepState, StepStatus,
     decide::{Decider, reserved},
     failure_type,
     run::{Instance, States, in_scope},
@@ -35,10 +35,6 @@ const CUT_OFF: &[&str] = &["ContainerLost", "Evicted", "OutOfMemory", "ProcessLo
 fn is_result_unknown(step: &PlannedStep, state: &StepState) -> bool {
     if !matches!(state.status, StepStatus::Failed | StepStatus::Cancelled) {
         return false;
-    }
-    // A terminated run does not wait for its child, so it can't know what that was executing.
-    if state.owes() == Some(crate::Owed::CancelChild) || state.failure.as_ref().is_some_and(Failure::tells_of_unknown_result) {
-        return true;
     }
     let Some(task) = step.kind.task().filter(|task| task.fail_on_crash && state.in_doubt) else { return false };
     let kind = state.failure.as_ref().map_or("", |failure| failure.kind.as_str());
@@ -83,22 +79,30 @@ impl<'d> Decider<'_, 'd, '_> {
             return (0..u32::MAX).map_while(item).any(|item| self.has_unknown_result(&item));
         }
         if instance.step.body.is_empty() {
-            return is_result_unknown(instance.step, state);
+            // A terminated run does not wait for its child, so it can't know what that was executing.
+            let is_cut_off = state.owes() == Some(Owed::CancelChild)
+                && self.context.behind.get(&instance.step.id).is_some_and(|behind| behind.fail_on_crash);
+            return is_cut_off || state.unknown_result || is_result_unknown(instance.step, state);
         }
         let scope = Some(instance.id.clone());
         let mut inner = instance.step.body.iter().filter_map(|&index| Instance::of(plan, &in_scope(&scope, &plan.steps[index])));
         inner.any(|inner| self.has_unknown_result(&inner))
     }
 
-    /// The failure to record at the end of a run that has not succeeded. It tells the parent of an unknown result.
-    pub(in crate::decide) fn failure_for_parent(&self, failure: Option<Failure>) -> Option<Failure> {
-        let (plan, head) = (self.draft.run.plan(), self.draft.head());
+    /// The value of [`crate::RunHead::unknown_result`] for a run that ends now.
+    pub(in crate::decide) fn reports_unknown_result(&self) -> bool {
+        let plan = self.draft.run.plan();
         let mut steps = plan.body.iter().chain(plan.finally.iter()).filter_map(|&index| Instance::of(plan, &plan.steps[index].id));
-        if head.parent.is_none() || !steps.any(|step| self.has_unknown_result(&step)) {
-            return failure;
+        self.context.format >= 6 && self.draft.head().parent.is_some() && steps.any(|step| self.has_unknown_result(&step))
+    }
+
+    /// Adds to the failure of a container or child run why its `retry` does not apply, if the reason is an unknown result.
+    pub(in crate::decide) fn with_unknown_result(&self, instance: &Instance<'d>, mut failure: Failure) -> Failure {
+        if instance.item.is_none() && instance.step.retry.is_some() && !failure.non_retryable && self.has_unknown_result(instance) {
+            failure.message.push_str("; not retried, because a step with `on_crash: fail` may have had an effect");
+            failure.non_retryable = true;
         }
-        let failure = failure.or_else(|| head.failure.clone());
-        Some(failure.unwrap_or_else(|| reserved(failure_type::INTERRUPTED, "the run was stopped")).with_unknown_result())
+        failure
     }
 
     fn withhold(&mut self, instance: &Instance<'d>) {

@@ -151,7 +151,7 @@ impl Engine {
 
     fn child_ended(&self, step: &StepId, status: RunStatus, failure: Option<Failure>) -> Command {
         let child = self.world.state(step.as_str()).child.as_ref().unwrap().uid;
-        Command::ChildEnded { step: step.clone(), child, status, output: None, failure, no_return: false }
+        Command::ChildEnded { step: step.clone(), child, status, output: None, failure, no_return: false, unknown_result: false }
     }
 
     /// Sends a person's decision. The engine must reject a second one from the same person.

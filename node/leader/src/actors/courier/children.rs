@@ -100,6 +100,7 @@ impl DeliveryContext {
                     output: None,
                     failure: None,
                     no_return: false,
+                    unknown_result: false,
                 };
                 let command = match (answer.status(), answer.succeeded) {
                     (_, Some(end)) => ended(step, child.uid, end)?,
@@ -229,6 +230,5 @@ impl DeliveryContext {
 }
 
 fn ended(step: &StepId, child: RunUid, end: peer::ChildEnd) -> Result<Command, DeliveryError> {
-    let (status, output, failure, no_return) = from_proto::child_end(end).ok_or(DeliveryError::Answer)?;
-    Ok(Command::ChildEnded { step: step.clone(), child, status, output, failure, no_return })
+    from_proto::child_end(step.clone(), child, end).ok_or(DeliveryError::Answer)
 }

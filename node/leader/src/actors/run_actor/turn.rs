@@ -139,7 +139,7 @@ mod tests {
     fn a_large_output_is_a_value_from_format_5_on() {
         let output = Some(quorus_engine::Payload { data: vec![b'1'; 5_000].into(), encoding: String::new() });
         let (status, reason) = (quorus_engine::RunStatus::Succeeded, String::new());
-        let kind = EventKind::RunEnded { status, output, failure: None, principal: None, reason };
+        let kind = EventKind::RunEnded { status, output, failure: None, principal: None, reason, unknown_result: false };
         for (format, values) in [(Format::V4, 0), (Format::V5, 1)] {
             let mut batch = Batch::new(RunUid(7), 3, None);
             assert!(batch.encode(&[Event { time: quorus_engine::Timestamp(1), kind: kind.clone() }], format) > 5_000);

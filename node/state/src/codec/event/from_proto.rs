@@ -85,6 +85,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             failure: event.failure.map(failure_from_proto),
             principal: event.principal.map(principal_from_proto),
             reason: event.reason,
+            unknown_result: event.unknown_result,
         },
         Kind::ScopeStarted(event) => EventKind::ScopeStarted {
             step: step(event.step),
@@ -154,6 +155,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             step: step(event.step),
             status: run_status_from_proto(event.status)?,
             failure: event.failure.map(failure_from_proto),
+            unknown_result: event.unknown_result,
         },
         Kind::ParentNotified(_) => EventKind::ParentNotified,
         Kind::SlotRequested(event) => EventKind::SlotRequested {

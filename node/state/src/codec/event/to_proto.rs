@@ -80,12 +80,13 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             reason: reason.clone(),
             compensate: *compensate,
         }),
-        EventKind::RunEnded { status, output, failure, principal, reason } => Kind::RunEnded(log::RunEnded {
+        EventKind::RunEnded { status, output, failure, principal, reason, unknown_result } => Kind::RunEnded(log::RunEnded {
             status: run_status_to_proto(*status).into(),
             output: output.as_ref().map(payload_to_proto),
             failure: failure.as_ref().map(failure_to_proto),
             principal: principal.as_ref().map(principal_to_proto),
             reason: reason.clone(),
+            unknown_result: *unknown_result,
         }),
         EventKind::ScopeStarted { step, attempt, input, total, step_deadline } => Kind::ScopeStarted(log::ScopeStarted {
             step: text(step),
@@ -152,10 +153,11 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
                 run_id: run_id.clone(),
             })
         }
-        EventKind::ChildEnded { step, status, failure } => Kind::ChildEnded(log::ChildEnded {
+        EventKind::ChildEnded { step, status, failure, unknown_result } => Kind::ChildEnded(log::ChildEnded {
             step: text(step),
             status: run_status_to_proto(*status).into(),
             failure: failure.as_ref().map(failure_to_proto),
+            unknown_result: *unknown_result,
         }),
         EventKind::ParentNotified => Kind::ParentNotified(log::ParentNotified {}),
         EventKind::SlotRequested { key, limit, on_conflict, deadline } => Kind::SlotRequested(log::SlotRequested {

@@ -220,7 +220,8 @@ fn the_bytes_of_a_namespace_are_read_once_and_stay_right_beside_many_others() {
     let mut whole_run = |uid: u128, namespace: String| {
         let info = RunInfo { namespace: namespace.clone(), run_id: format!("run-{uid}"), uid: RunUid(uid), ..RunInfo::default() };
         let status = quorus_engine::RunStatus::Succeeded;
-        let ended = EventKind::RunEnded { status, output: None, failure: None, principal: None, reason: String::new() };
+        let ended =
+            EventKind::RunEnded { status, output: None, failure: None, principal: None, reason: String::new(), unknown_result: false };
         let run = log::RunBatch { namespace: namespace.clone(), ..batch(uid, 0, [EventKind::RunStarted(Box::new(info)), ended]) };
         *expected.entry(namespace).or_default() += run.events.iter().map(|event| event.len() as u64).sum::<u64>();
         entry(2, &log::Record { term: 1, counts_bytes: true, batches: vec![run], ..log::Record::default() })

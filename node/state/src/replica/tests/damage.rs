@@ -31,7 +31,14 @@ fn large_run(uid: RunUid) -> log::RunBatch {
     let info = RunInfo { namespace: "ns".into(), run_id: uid.to_string(), uid, labels, input: payload.clone(), ..RunInfo::default() };
     let signal = EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: Some(payload), principal: Default::default() };
     let failure = Some(Failure { message: text, ..Failure::default() });
-    let ended = EventKind::RunEnded { status: RunStatus::Failed, output: None, failure, principal: None, reason: String::new() };
+    let ended = EventKind::RunEnded {
+        status: RunStatus::Failed,
+        output: None,
+        failure,
+        principal: None,
+        reason: String::new(),
+        unknown_result: false,
+    };
     let kinds = [vec![EventKind::RunStarted(Box::new(info))], vec![signal; 16], vec![ended]].concat();
     whole.events = kinds.into_iter().map(|kind| encode_event_of(&Event { time: Timestamp(10), kind }, &mut whole.values)).collect();
     whole

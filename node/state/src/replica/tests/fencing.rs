@@ -55,7 +55,14 @@ pub(super) fn cancel_requested() -> EventKind {
 }
 
 fn ended() -> EventKind {
-    EventKind::RunEnded { status: RunStatus::Cancelled, output: None, failure: None, principal: None, reason: String::new() }
+    EventKind::RunEnded {
+        status: RunStatus::Cancelled,
+        output: None,
+        failure: None,
+        principal: None,
+        reason: String::new(),
+        unknown_result: false,
+    }
 }
 
 pub(super) fn start(uid: u128) -> log::RunBatch {

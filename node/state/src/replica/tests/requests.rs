@@ -17,7 +17,14 @@ use crate::{
 pub(super) fn run(uid: u128, run_id: &str, request_id: &str, time: i64, replaces: Option<u128>) -> log::RunBatch {
     let info =
         RunInfo { namespace: "ns".into(), run_id: run_id.into(), uid: RunUid(uid), request_id: request_id.into(), ..RunInfo::default() };
-    let ended = EventKind::RunEnded { status: RunStatus::Succeeded, output: None, failure: None, principal: None, reason: String::new() };
+    let ended = EventKind::RunEnded {
+        status: RunStatus::Succeeded,
+        output: None,
+        failure: None,
+        principal: None,
+        reason: String::new(),
+        unknown_result: false,
+    };
     let events = [EventKind::RunStarted(Box::new(info)), ended];
     log::RunBatch {
         namespace: "ns".into(),

@@ -44,7 +44,14 @@ fn started(input: Option<Payload>) -> EventKind {
 }
 
 fn ended(output: Option<Payload>) -> EventKind {
-    EventKind::RunEnded { status: RunStatus::Succeeded, output, failure: None, principal: None, reason: String::new() }
+    EventKind::RunEnded {
+        status: RunStatus::Succeeded,
+        output,
+        failure: None,
+        principal: None,
+        reason: String::new(),
+        unknown_result: false,
+    }
 }
 
 #[test]

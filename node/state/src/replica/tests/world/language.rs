@@ -168,10 +168,18 @@ impl World {
                     0 | 1 => Command::ChildStarted { step, child },
                     2 | 3 => {
                         let (status, output) = (RunStatus::Succeeded, Some(payload(3)));
-                        Command::ChildEnded { step, child, status, output, failure: None, no_return }
+                        Command::ChildEnded { step, child, status, output, failure: None, no_return, unknown_result: false }
                     }
                     _ if op.pick.is_multiple_of(2) => Command::ChildRefused { step, child, failure },
-                    _ => Command::ChildEnded { step, child, status: RunStatus::Failed, output: None, failure: Some(failure), no_return },
+                    _ => Command::ChildEnded {
+                        step,
+                        child,
+                        status: RunStatus::Failed,
+                        output: None,
+                        failure: Some(failure),
+                        no_return,
+                        unknown_result: false,
+                    },
                 })
             }),
             37 => {
@@ -204,7 +212,7 @@ impl World {
                 let owing = run.steps().iter().filter(|(_, state)| state.owes().is_some());
                 let (step, child) = pick(owing.filter_map(|(id, state)| Some((id.clone(), state.child.as_ref()?.uid))).collect(), op)?;
                 let status = RunStatus::Succeeded;
-                Some(Command::ChildEnded { step, child, status, output: None, failure: None, no_return: false })
+                Some(Command::ChildEnded { step, child, status, output: None, failure: None, no_return: false, unknown_result: false })
             }),
             56 => {
                 self.on_awaiting(op, |step| Command::Approve { step, approve: true, principal: principal.clone(), reason: reason.clone() })
