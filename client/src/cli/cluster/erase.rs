@@ -24,9 +24,9 @@ const NOT_COVERED: [&str; 8] = [
     "backups, exported runs, copies of data folders, and the disks of nodes that have left",
     "the logs and files of steps, audit logs, the logs of nodes, and traces",
     "values that other runs, definitions or pending events and notifications still have",
-    "the text of each version of a workflow that has had a run, even if the workflow is deleted",
+    "old versions of a workflow, until it is deleted and their runs are purged",
     "keys of limits that still count: erase again two days after the period of a budget, or a while after a rate has all its tokens",
-    "concurrency keys and the keys of past budgets, unless format 6 is active",
+    "the texts of deleted workflows, concurrency keys and the keys of past budgets, unless format 6 is active",
     "run ids, which stay for at least seven days with the ids of their requests",
     "free blocks and snapshots of the file system: files are deleted, not overwritten",
 ];

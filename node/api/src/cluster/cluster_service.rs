@@ -120,7 +120,7 @@ impl ClusterService for Api {
 
     async fn start_erasure(&self, request: Request<v1::StartErasureRequest>) -> Result<Response<v1::StartErasureResponse>, Status> {
         let request_context = RequestContext::of(&request);
-        let nodes = erasure::start(&self.context, &request_context, request.into_inner()).await?;
+        let nodes = erasure::start(&self.context, &request_context, request).await?;
         Ok(Response::new(v1::StartErasureResponse { nodes }))
     }
 

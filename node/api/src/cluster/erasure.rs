@@ -1,26 +1,34 @@
 //! Asks all nodes to erase removed data, and collects their progress.
 
+use quorus_engine::Timestamp;
 use quorus_node_request::wire::RequestContext;
 use quorus_node_service::ServiceContext;
 use quorus_proto::v1::{self, ErasureState, NodeErasure, cluster_service_client::ClusterServiceClient};
 use quorus_raft::NodeId;
-use tonic::Status;
+use tonic::{Request, Status, metadata::MetadataValue};
 
 use crate::fan_out;
+
+/// Gives the other nodes the time of the erasure, in milliseconds since the Unix epoch.
+const TIME_HEADER: &str = "quorus-erasure-time";
 
 pub(super) async fn start(
     context: &ServiceContext,
     call: &RequestContext,
-    request: v1::StartErasureRequest,
+    request: Request<v1::StartErasureRequest>,
 ) -> Result<Vec<NodeErasure>, Status> {
     let _permit = context.admission.change()?;
     if !call.forwarded {
         // The list of nodes must be complete.
         context.port.read_barrier().await?;
     }
-    context.erasure.request(context.clock.now());
+    let given = request.metadata().get(TIME_HEADER).and_then(|value| value.to_str().ok()?.parse::<i64>().ok());
+    let time = given.filter(|_| call.forwarded).map_or_else(|| context.clock.now(), Timestamp);
+    let request = request.into_inner();
+    context.erasure.request(time);
     let (answers, missing) = fan_out::ask_others(context, call, |channel| {
-        let request = call.forward(request.clone());
+        let mut request = call.forward(request.clone());
+        request.metadata_mut().insert(TIME_HEADER, MetadataValue::from(time.0));
         async move { ClusterServiceClient::new(channel).start_erasure(request).await }
     })
     .await;

@@ -1,6 +1,6 @@
 //! Erases removed data from the disk of this node: purges all logs, and lets the disk replace its files.
 //!
-//! Nothing of this is stored. A node that restarts says that it has not erased, and is asked again.
+//! A node does not store its progress. After a restart it says that it has not erased, and is asked again.
 //!
 //! Invariant: a node is done only if each of its replicas had applied all that was committed before the request.
 
@@ -19,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Upkeep, meters, scrub};
+use super::{Upkeep, leftovers, scrub};
 
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The longest wait for a leader, for the backup, and for the purge of a log.
@@ -45,7 +45,7 @@ struct State {
 }
 
 impl Erasure {
-    /// Asks for an erasure. If one is under way, another one follows it.
+    /// Asks for an erasure. If one is under way, another one follows it. All nodes must get the same `now`, which identifies it.
     pub fn request(&self, now: Timestamp) {
         self.0.send_modify(|state| {
             *state = State { request_count: state.request_count + 1, requested_at: Some(now), activity: "begins".to_owned(), result: None };
@@ -68,6 +68,11 @@ impl Erasure {
     pub(super) async fn requested(&self) {
         // This can't fail, because `self` holds the sender.
         self.0.subscribe().wait_for(|state| state.request_count > 0 && state.result.is_none()).await.ok();
+    }
+
+    /// The time of the last request.
+    pub(super) fn time(&self) -> Option<Timestamp> {
+        self.0.borrow().requested_at
     }
 
     fn report(&self, activity: &str) {
@@ -94,9 +99,16 @@ pub(super) async fn run(upkeep: &Upkeep) {
 
 async fn erase(upkeep: &Upkeep) -> Result<Replicas, String> {
     let Upkeep { host, disk, fitness, erasure, stop, .. } = upkeep;
-    let groups = host.groups();
-    erasure.report("deletes the usage of past periods");
-    Box::pin(meters::expire(upkeep, &groups)).await?;
+    let (groups, time) = (host.groups(), erasure.time());
+    erasure.report("applies the latest changes");
+    // A replica that lags may lack the active format, meters and definitions.
+    for group in &groups {
+        catch_up(group).await?;
+    }
+    if let Some(time) = time {
+        erasure.report("deletes unused definitions and the usage of past periods");
+        Box::pin(leftovers::delete(upkeep, &groups, time)).await?;
+    }
     purge_logs(upkeep, &groups, |activity| erasure.report(activity)).await?;
     // Each stored replica has one range, even if it is not open.
     if NeededRows::on(&**disk, Table::Log).map_err(|error| error.to_string())?.ranges.len() != groups.len() {
@@ -124,17 +136,21 @@ async fn erase(upkeep: &Upkeep) -> Result<Replicas, String> {
     erased.map(|()| replicas(&groups)).map_err(|error| format!("it can't {error}"))
 }
 
+async fn catch_up(group: &Group) -> Result<(), String> {
+    let caught_up = async {
+        while group.read_barrier().await.is_err() {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE, caught_up).await.map_err(|_| format!("group {} has no leader, or the replica lags", group.id()))
+}
+
 /// Deletes all entries that are committed now from the logs of these groups.
 pub(super) async fn purge_logs(upkeep: &Upkeep, groups: &[Group], report: impl Fn(&str)) -> Result<(), String> {
     report("applies the latest changes");
     let mut ends = Vec::new();
     for group in groups {
-        let caught_up = async {
-            while group.read_barrier().await.is_err() {
-                sleep(LOOK_EVERY).await;
-            }
-        };
-        timeout(PATIENCE, caught_up).await.map_err(|_| format!("group {} has no leader, or the replica lags", group.id()))?;
+        catch_up(group).await?;
         ends.push(*group.applied().borrow());
     }
     if upkeep.system.backup().is_some() && upkeep.system.held().is_none() {

@@ -3,11 +3,11 @@
 //! - `scrub` reads all data slowly, so that damage is found while good copies exist.
 //! - `copies` finds out whether the replicas of this node can be copied to others.
 //! - `erasure` rewrites the database without the removed data, by request. The scrub rests meanwhile.
-//! - `meters` deletes expired meters before that.
+//! - `leftovers` deletes expired meters and unused definitions before that.
 
 mod copies;
 mod erasure;
-mod meters;
+mod leftovers;
 mod scrub;
 
 use std::{sync::Arc, time::Duration};

@@ -182,6 +182,7 @@ impl RunState {
             if !self.with.proposer.propose(self.with.led.shard, records, turn.definition.take(), ends_run).await? {
                 drop(draw);
                 self.load()?;
+                self.with.led.forget_definitions();
                 return Ok(self.requests_to_repeat(decided));
             }
         }

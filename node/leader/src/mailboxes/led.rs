@@ -56,7 +56,7 @@ struct LedInner {
     supervisor: ActorRef<ShardMessage>,
     ended: AtomicBool,
     mailboxes: Mutex<BTreeMap<RunKey, Arc<Mailbox>>>,
-    /// Digests of definitions that the shard is known to have. A shard never deletes one.
+    /// Digests of definitions that the shard was seen to have. If an erasure has deleted one, the replicas refuse the start.
     definitions: Mutex<BTreeSet<[u8; 32]>>,
 }
 
@@ -81,6 +81,11 @@ impl LedShard {
             known.insert(*digest);
         }
         Ok(is_stored)
+    }
+
+    /// Lets the next starts look for their definitions on disk.
+    pub(crate) fn forget_definitions(&self) {
+        self.inner.definitions.lock().clear();
     }
 
     /// The active format of stored data.

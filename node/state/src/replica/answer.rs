@@ -29,7 +29,7 @@ pub enum BatchAnswer {
     StaleTerm,
     /// Nothing changed: the run has another sequence than the decision was made on, or there is no
     /// such run. The leader has to load the run and decide again. A purge also gets this answer if
-    /// the run has not ended or its outbox is not empty.
+    /// the run has not ended or its outbox is not empty. So does a start or a migration whose definition was deleted.
     StaleSequence,
     /// Nothing changed: the run id belongs to another run than the start replaces, or that run has
     /// not ended. The leader has to load the run and decide again.

@@ -14,7 +14,9 @@ use quorus_raft::{
     stored_shards,
 };
 
-use super::{BatchAnswer, RecordAnswer, RunChange, cache::RunCache, overlay::Overlay, requests::Requests, starts};
+use super::{
+    BatchAnswer, RecordAnswer, RunChange, cache::RunCache, definitions::Definitions, overlay::Overlay, requests::Requests, starts,
+};
 use crate::{
     archive::Mark,
     store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark, stored_bytes::Sums},
@@ -40,6 +42,7 @@ struct Shard {
     coverage: Option<Coverage>,
     requests: Requests,
     stored_bytes: Sums,
+    definitions: Definitions,
     /// The parts that are not folded yet, in the order of the log.
     parts: Vec<(Place, Part)>,
 }
@@ -61,6 +64,7 @@ enum Part {
     Sent(log::SentNotice),
     Index(log::IndexRuns),
     ExpireMeters(Timestamp),
+    Sweep(Box<log::DefinitionSweep>),
 }
 
 impl Part {
@@ -86,6 +90,7 @@ impl Folding {
             coverage: None,
             requests: Requests::default(),
             stored_bytes: Sums::default(),
+            definitions: Definitions::default(),
             parts: Vec::new(),
         };
         let shards: Vec<Shard> = stored_shards(&*disk.view(), group)?.map(shard).collect();
@@ -113,6 +118,7 @@ impl Folding {
             .chain(record.discards.into_iter().map(|discard| (0, Part::Discard(discard))))
             .chain(record.sent_notices.into_iter().map(|sent| (0, Part::Sent(sent))))
             .chain(record.index_runs.map(|runs| (0, Part::Index(runs))))
+            .chain(record.sweep.map(|step| (0, Part::Sweep(Box::new(step)))))
             .chain((record.expire_meters_at_ms != 0).then_some((0, Part::ExpireMeters(Timestamp(record.expire_meters_at_ms)))));
         for (answer, (offset, part)) in definitions.map(|definition| (0, definition)).chain(parts.enumerate()) {
             if let Some(shard) = self.shards.get_mut(shard_offset.saturating_add(offset) as usize)
@@ -129,12 +135,14 @@ impl Folding {
     pub(super) fn finish(&mut self, batch: &mut Batch) -> Result<(Vec<RecordAnswer>, Vec<RunChange>), ApplyError> {
         let (mut answers, mut changes) = (std::mem::take(&mut self.answers), Vec::new());
         let mut are_new = self.are_starts_new()?.into_iter();
-        for Shard { store, requests, stored_bytes, parts, coverage, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
+        for Shard { store, requests, stored_bytes, definitions, parts, coverage, .. } in
+            self.shards.iter_mut().filter(|shard| !shard.parts.is_empty())
+        {
             if coverage.is_none() && parts.iter().any(|(_, part)| part.needs_coverage()) {
                 *coverage = Some(store.search_coverage()?);
             }
             let before = *coverage;
-            let mut overlay = Overlay::new(store, &mut self.runs, requests, stored_bytes, batch, &mut changes);
+            let mut overlay = Overlay::new(store, &mut self.runs, requests, stored_bytes, definitions, batch, &mut changes);
             overlay.prepare_purges(parts.iter().filter_map(|(_, part)| part.purged_run()).collect())?;
             for (place, part) in parts.drain(..) {
                 let failed =
@@ -199,6 +207,7 @@ fn fold(overlay: &mut Overlay<'_>, coverage: &mut Option<Coverage>, part: Part, 
         }
         Part::Purge { purge, remember } => overlay.purge(&purge, remember).map(Some),
         Part::ExpireMeters(time) => overlay.expire_meters(time).map(|()| None),
+        Part::Sweep(step) => overlay.sweep(*step).map(|()| None),
         Part::Discard(discard) => overlay.discard(&discard).map(Some),
         // The task that sends messages finds out by itself which notices are left.
         Part::Sent(sent) => {

@@ -18,10 +18,11 @@
 //!   steps, indexes) is written in the same batch.
 //!
 //! Read in this order: [`ShardReplica`], `folding`, `overlay`, `run`, `index`; beside them `requests`,
-//! `starts` and `cache`.
+//! `starts`, `definitions` and `cache`.
 
 mod answer;
 mod cache;
+mod definitions;
 mod digest;
 mod folding;
 mod index;

@@ -4,7 +4,7 @@
 //! Each run and step is read at most once in a call, folded in memory and written once, however
 //! many records change it. The history is written in the encoding of the record.
 
-use std::collections::{HashMap, HashSet, hash_map::Entry};
+use std::collections::{HashMap, hash_map::Entry};
 
 use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunInfo, RunUid, Timestamp, fold};
@@ -14,6 +14,7 @@ use quorus_raft::disk::{Batch, Table};
 use super::{
     BatchAnswer, RunChange,
     cache::RunCache,
+    definitions::Definitions,
     requests::{NewRequest, Requests},
     run::{CachedRun, FoldTarget, PurgedRun, delete_rows, read_neighbours, write_info},
 };
@@ -21,9 +22,7 @@ use crate::store::stored_bytes::Sums;
 use crate::{
     codec::decode_event_of,
     limits::Meter,
-    store::{
-        NoticeKey, RequestDigest, ShardStore, StoreError, definition, history, id, meter, notice, overlay::Overlay as RowOverlay, removed,
-    },
+    store::{NoticeKey, RequestDigest, ShardStore, StoreError, history, id, meter, notice, overlay::Overlay as RowOverlay, removed},
 };
 
 /// The changes of one shard in one apply call.
@@ -40,8 +39,7 @@ pub(super) struct Overlay<'a> {
     order: Vec<RunUid>,
     /// Entries that map a run id to a uid and were changed or read ahead, by their key; `None` if there is no entry.
     ids: HashMap<Bytes, Option<RunUid>>,
-    /// Digests of the workflow definitions that this call writes.
-    definitions: HashSet<[u8; 32]>,
+    definitions: &'a mut Definitions,
     /// Changed meters: usage of budgets that runs share.
     meters: RowOverlay<'a>,
     /// Changed starts of removed runs.
@@ -58,6 +56,7 @@ impl<'a> Overlay<'a> {
         cache: &'a mut RunCache,
         requests: &'a mut Requests,
         stored_bytes: &'a mut Sums,
+        definitions: &'a mut Definitions,
         batch: &'a mut Batch,
         changes: &'a mut Vec<RunChange>,
     ) -> Self {
@@ -70,7 +69,7 @@ impl<'a> Overlay<'a> {
             runs: HashMap::new(),
             order: Vec::new(),
             ids: HashMap::new(),
-            definitions: HashSet::new(),
+            definitions,
             meters: RowOverlay::new(store.disk()),
             removed: RowOverlay::new(store.disk()),
             purged: Vec::new(),
@@ -80,11 +79,11 @@ impl<'a> Overlay<'a> {
 
     /// Stores a workflow definition, unless the shard has it already.
     pub(super) fn define(&mut self, definition: log::StoredDefinition) -> Result<(), StoreError> {
-        let Ok(digest) = <[u8; 32]>::try_from(definition.digest.as_ref()) else { return Ok(()) };
-        if definition::get(self.store.disk(), self.store.group(), &digest)?.is_none() && self.definitions.insert(digest) {
-            self.batch.put(Table::State, definition::key(self.store.group(), &digest), definition.workflow);
-        }
-        Ok(())
+        self.definitions.define(self.store, definition, self.batch)
+    }
+
+    pub(super) fn sweep(&mut self, step: log::DefinitionSweep) -> Result<(), StoreError> {
+        self.definitions.sweep(self.store, step, self.batch)
     }
 
     /// Folds a decision, if the run still has the sequence that the decision was made on. `is_new` is true for a start of
@@ -192,6 +191,7 @@ impl<'a> Overlay<'a> {
         }
         self.requests.write(self.batch);
         self.stored_bytes.write(self.store.group(), self.batch);
+        self.definitions.write(self.store, self.batch);
         self.meters.write(self.batch);
         self.removed.write(self.batch);
         Ok(())
@@ -209,6 +209,9 @@ impl<'a> Overlay<'a> {
         let events = decode(&decision)?;
         if events.iter().any(|event| matches!(event.kind, EventKind::RunStarted(_))) {
             return Ok(BatchAnswer::Malformed);
+        }
+        if !self.definitions.keep_for(self.store, &events)? {
+            return Ok(BatchAnswer::StaleSequence);
         }
         self.fold_events(uid, decision, &events)?;
         Ok(BatchAnswer::Applied)
@@ -230,6 +233,9 @@ impl<'a> Overlay<'a> {
             return Ok(BatchAnswer::IdTaken);
         }
         if self.run(uid)?.is_some() {
+            return Ok(BatchAnswer::StaleSequence);
+        }
+        if !self.definitions.keep_for(self.store, &events)? {
             return Ok(BatchAnswer::StaleSequence);
         }
         // A removed run may have had this uid.

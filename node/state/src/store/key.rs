@@ -129,6 +129,8 @@ pub enum Family {
     Search = b'2',
     /// Which runs that index has. Since format 5.
     SearchCoverage = b'3',
+    /// The search for unused definitions. Since format 6.
+    DefinitionSweep = b'4',
 }
 
 /// Writes a key part by part.

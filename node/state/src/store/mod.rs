@@ -20,7 +20,7 @@
 //! | `discarded` | `b` uid, step | generation | a discard |
 //! | `signal` | `G` uid, name, sequence | a signal | its arrival, its end |
 //! | `request` | `Q` and `q` | uid, time | start, change with a request id |
-//! | `definition` | `D` digest | definition | first use |
+//! | `definition` | `D` digest and `4` | definition, and the search for unused ones | first use, and an erasure |
 //! | `meter` | `U` until, owner, unit | total | usage of a budget that runs share |
 //! | `mark` | `M` | the highest mark | a record with a higher mark |
 //! | `notice` | `n` uid, sequence, number | a message to a receiver of a notifier | a decision that a notifier reports; deleted when the message was sent |

@@ -37,6 +37,16 @@ async fn ended_run(client: &Client, run_id: &str, bytes: usize) {
     client.start_and_wait(request).await.unwrap();
 }
 
+/// Applies a workflow with a literal, and runs it with a concurrency key from the input.
+async fn keyed_run(client: &Client, run_id: &str) {
+    let yaml = workflow("keyed", &text("literal", 320)).replace("spec: {", "spec: {concurrency: {key: '${input.key}', limit: 1}, ");
+    let min_revision = apply(client, &yaml).await;
+    let input = Some(v1::Payload { data: format!("{{\"key\":\"{}\"}}", text("key", 64)).into(), encoding: String::new() });
+    let request = v1::StartRunRequest { workflow: "keyed".into(), run_id: run_id.into(), input, min_revision, ..Default::default() };
+    client.start_and_wait(request).await.unwrap();
+    assert_eq!(get(client, run_id).await.status(), v1::RunStatus::Succeeded);
+}
+
 fn files_with(cluster: &Cluster, node: u64, name: &str) -> Vec<PathBuf> {
     let (files, mark) = (fs::read_dir(cluster.data(node).join("db")).unwrap().map(|entry| entry.unwrap().path()), mark(name));
     files.filter(|file| fs::read(file).is_ok_and(|content| String::from_utf8_lossy(&content).contains(&mark))).collect()
@@ -220,6 +230,7 @@ async fn no_replica_is_deleted_while_none_can_be_copied_and_a_failing_copy_is_sh
 async fn purged_values_are_erased_from_all_files_and_a_missing_node_is_named() {
     let (mut cluster, backup) = (Cluster::start_with(3, &ONE_SHARD).await, tempfile::tempdir().unwrap());
     let client = cluster.client();
+    keyed_run(&client, "gone-keyed").await;
     for (run, bytes) in [("gone-small", 320), ("gone-large", 3200), ("stays", 3200)] {
         ended_run(&client, run, bytes).await;
     }
@@ -229,7 +240,8 @@ async fn purged_values_are_erased_from_all_files_and_a_missing_node_is_named() {
     catch_up(&cluster, 3).await;
     assert!(cluster.stop(3));
     succeeds(&cluster, &["runs", "purge", "--yes", "--filter", "id=gone-*"]);
-    let gone = ["gone-small", "gone-large", "label of gone-small"];
+    client.delete_workflow(v1::DeleteWorkflowRequest { name: "keyed".into(), ..Default::default() }).await.unwrap();
+    let gone = ["gone-small", "gone-large", "label of gone-small", "key", "literal"];
     let left = |cluster: &Cluster, node| gone.map(|name| files_with(cluster, node, name));
     assert!((1..=3).flat_map(|node| left(&cluster, node)).all(|files| !files.is_empty()));
 
@@ -253,9 +265,24 @@ async fn purged_values_are_erased_from_all_files_and_a_missing_node_is_named() {
     let audit = succeeds(&cluster, &["audit", "list", "-o", "json"]);
     assert!(audit.contains("StartErasure") && audit.contains("a leaked password"), "{audit}");
 
+    // From the second start on, the leader remembers that the shard has the definition. The erasure makes that wrong.
+    for run in ["again-1", "again-2"] {
+        keyed_run(&client, run).await;
+    }
+    // A run can't be purged before it has released its key.
+    eventually("the runs are purged", || async {
+        command(&cluster, &["runs", "purge", "--yes", "--filter", "id=again-*"]);
+        (!succeeds(&cluster, &["runs", "list", "-o", "json"]).contains("again-")).then_some(())
+    })
+    .await;
+    succeeds(&cluster, &["cluster", "erase"]);
+    keyed_run(&client, "last").await;
+
     (1..=3).for_each(|node| cluster.kill(node));
     (1..=3).for_each(|node| cluster.restart(node));
     cluster.ready().await;
     assert_eq!(get(&client, "stays").await.input.unwrap().data, format!("\"{}\"", text("stays", 3200)));
+    // No plan is cached now, so this needs the shard's copy of the definition.
+    assert_eq!(get(&client, "last").await.status(), v1::RunStatus::Succeeded);
     ended_run(&client, "after", 64).await;
 }

@@ -9,7 +9,7 @@ use quorus_proto::log;
 use ractor::ActorProcessingErr;
 
 use super::{
-    RunState,
+    BYTES_MAX, RunState,
     turn::{Batch, Turn},
 };
 use crate::{
@@ -60,9 +60,13 @@ impl RunState {
             Ok(verdicts) => turn.of_start = Some(verdicts),
             Err(refusal) => return Ok(Err(refusal)),
         }
-        if !self.with.led.has_definition(&self.with.store, &info.digest)? {
+        // An erasure may delete the definition at any time. A start after other batches must not be refused for that, because
+        // they would be applied without their effects.
+        if !turn.batches.is_empty() || !self.with.led.has_definition(&self.with.store, &info.digest)? {
             let digest = Bytes::copy_from_slice(&info.digest);
             turn.definition = Some(log::StoredDefinition { digest, workflow: start.definition.clone(), shard_offset: 0 });
+            // End the turn here: it has room for one definition.
+            turn.bytes = BYTES_MAX;
         }
         self.run = Some(run);
         turn.batches.push(Batch::new(info.uid, 0, replaces));

@@ -4,6 +4,7 @@ mod agreement;
 mod cost;
 mod coverage;
 mod damage;
+mod definitions;
 mod fencing;
 mod groups;
 mod indexes;

@@ -1,7 +1,9 @@
 //! Workflow definitions that the runs of a shard use, stored once for each digest.
 //!
 //! `[group]'D'[digest 32]` -> encoded `v1.Workflow`. Written by the first record that needs the
-//! definition. The key is the digest of the value, so the value never changes.
+//! definition. The key is the digest of the value, so the value never changes. Lives until a [`sweep`] finds it unused.
+
+pub mod sweep;
 
 use std::ops::ControlFlow;
 
@@ -24,8 +26,13 @@ pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, digest: &[u8; 32]) -
 
 /// Returns at most `limit` digests of stored definitions.
 pub(crate) fn digests(reader: &(impl Reader + ?Sized), group: GroupId, limit: usize) -> Result<Vec<[u8; 32]>, StoreError> {
+    digests_from(reader, group, &[], limit)
+}
+
+fn digests_from(reader: &(impl Reader + ?Sized), group: GroupId, from: &[u8], limit: usize) -> Result<Vec<[u8; 32]>, StoreError> {
+    let (_, end) = KeyWriter::new(group, Family::Definition, 0).range();
     let mut digests = Vec::new();
-    reader.visit(&KeyWriter::new(group, Family::Definition, 0).range(), |key, _| {
+    reader.visit(&(KeyWriter::new(group, Family::Definition, 32).last(from).finish(), end), |key, _| {
         digests.push(KeyReader::new(key)?.digest()?);
         Ok(if digests.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
