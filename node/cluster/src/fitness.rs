@@ -51,6 +51,10 @@ const DAMAGED_PAUSE: Duration = Duration::from_secs(20);
 const DAMAGED_AFTER: Duration = Duration::from_secs(60);
 /// After this many rows, other tasks may run.
 const ROWS_AT_ONCE: usize = 1000;
+/// The damaged runs of an unreadable replica are logged again after this time.
+const NAME_AGAIN: Duration = Duration::from_secs(3600);
+/// Pause between two reads of the search for them.
+const NAME_PAUSE: Duration = Duration::from_millis(10);
 
 /// The groups that this node can't lead. Cheap to clone.
 #[derive(Clone, Default)]
@@ -215,7 +219,12 @@ impl Fitness {
         let state = (self.clone(), disk.damage_found(), disk, check);
         tasks.restartable(Restartable::Fitness, &stop, state, |(fitness, found, disk, check)| {
             Box::pin(async move {
-                tokio::join!(fitness.tell(check), fitness.prove(disk), fitness.find_damage(&**disk, found.clone()));
+                tokio::join!(
+                    fitness.tell(check),
+                    fitness.prove(disk),
+                    fitness.name_runs(disk),
+                    fitness.find_damage(&**disk, found.clone())
+                );
             })
         });
     }
@@ -235,6 +244,41 @@ impl Fitness {
             }
             tokio::time::sleep(PROOF_AFTER_MAX).await;
         }
+    }
+
+    /// Logs the damaged runs of unreadable replicas. If no good replica exists, an operator has to remove them.
+    async fn name_runs(&self, disk: &Arc<dyn Disk>) {
+        let mut named: BTreeMap<GroupId, Instant> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            named.retain(|group, at| at.elapsed() < NAME_AGAIN && self.is_unreadable(*group));
+            let due = self.inner.lock().unreadable.keys().copied().find(|group| !named.contains_key(group));
+            let Some(group) = due else { continue };
+            let shards = self.inner.lock().groups.get(&group).map_or(group..group + 1, Group::shards);
+            for shard in shards {
+                if let Err(error) = self.name_runs_of(group, &ShardStore::new(disk.clone(), shard)).await {
+                    tracing::error!(shard, ?error, "the search for damaged runs has failed");
+                }
+            }
+            tracing::info!(group, "the search for damaged runs has ended");
+            named.insert(group, Instant::now());
+        }
+    }
+
+    async fn name_runs_of(&self, group: GroupId, store: &ShardStore) -> Result<(), StoreError> {
+        let mut from = None;
+        while self.is_unreadable(group) {
+            let (damaged, next) = store.damaged_runs(from)?;
+            for error in damaged {
+                tracing::error!(shard = store.group(), %error, "found a damaged run");
+            }
+            if next.is_none() {
+                break;
+            }
+            from = next;
+            tokio::time::sleep(NAME_PAUSE).await;
+        }
+        Ok(())
     }
 
     async fn tell(&self, check: &Check) {

@@ -300,7 +300,7 @@ impl Owed {
         }
         let (Some(led), Some(Entry::Shard(key))) = (&self.led, self.entries.last()) else { return Ok(None) };
         let store = api.store(led.shard);
-        let Some(run) = store.run_summary(key.uid)? else { return Ok(None) };
+        let Some(run) = store.shown_summary(key.uid)? else { return Ok(None) };
         let mut message = Message::of_run(&self.last, &store, &api.plans, &run, link)?;
         if notifier.groups_by_workflow() {
             message.group_by_workflow(&run.info);

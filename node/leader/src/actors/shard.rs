@@ -373,7 +373,7 @@ async fn outstanding(
             // If a plan can't be used, only its run is affected, not the shard.
             let plan = match context.plans.get(store, &digest) {
                 Ok(plan) => Some(plan),
-                Err(error @ PlanError::Store(_)) => return Err(error.into()),
+                Err(PlanError::Store(error)) if !(skips_damaged && error.is_damage()) => return Err(error.into()),
                 Err(error) => {
                     tracing::error!(run = %key, %error, "the plan of a run can't be used");
                     None

@@ -53,7 +53,7 @@ pub fn waiting_approvals<T>(
             continue;
         }
         *runs_read += 1;
-        let Some(summary) = store.run_summary(uid).map_err(internal)? else { continue };
+        let Some(summary) = store.shown_summary(uid).map_err(internal)? else { continue };
         if summary.info.namespace != namespace {
             continue;
         }

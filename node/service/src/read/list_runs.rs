@@ -85,7 +85,7 @@ impl Page {
         let mut events_read = 0;
         for ListedRun { shard, cursor } in merged.runs {
             let store = context.store(shard);
-            let run = store.run_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
+            let run = store.shown_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
             // The run may have changed or been removed since the list was read.
             let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
             let Some(mut run) = run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)) else { continue };

@@ -21,13 +21,12 @@ pub enum StoreError {
         key: String,
     },
     /// The disk has found a part of a run to be damaged.
-    #[error(
-        "run {run} has damaged data. If no other node has a good replica, remove it with `quorus runs terminate` and \
-         `quorus runs purge`, or restore a backup"
-    )]
+    #[error("run {run} has damaged data. If no other node has a good replica, {remedy}")]
     DamagedRun {
         /// Its namespace and id, or its uid if these can't be read.
         run: String,
+        /// What an operator can do.
+        remedy: &'static str,
         /// The error of the disk.
         source: Box<dyn std::error::Error + Send + Sync>,
     },

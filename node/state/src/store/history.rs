@@ -146,18 +146,21 @@ pub(crate) fn journal(
     Ok(entries)
 }
 
-/// Visits the events of a run in order, without the data of their values. Returns the bytes of the chunks that were read to the end.
+/// Visits the events of a run in order, with placeholders for their values. Returns the bytes of the chunks that were read to the end.
 pub(super) fn visit_without_values(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
     uid: RunUid,
+    mut placeholder: impl FnMut(ValueAt) -> Bytes,
     mut visitor: impl FnMut(Event) -> ControlFlow<()>,
 ) -> Result<u64, StoreError> {
     let mut size = 0;
     reader.visit(&range(group, uid), |key, value| {
-        let (_, chunk) = chunk(key, value)?;
+        let (first, chunk) = chunk(key, value)?;
+        let in_chunk = (!chunk.value.is_empty()).then(|| ValueAt::Chunk(first + chunk.events.len() as u64 - 1));
+        let at = |number: u32| in_chunk.unwrap_or(ValueAt::Row(chunk.values_before.saturating_add(number)));
         for bytes in &chunk.events {
-            if visitor(codec::decode_event_with(bytes.clone(), |_| Ok::<_, StoreError>(Bytes::new()))?).is_break() {
+            if visitor(codec::decode_event_with(bytes.clone(), |number| Ok::<_, StoreError>(placeholder(at(number))))?).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

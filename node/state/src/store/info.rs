@@ -9,8 +9,10 @@ use quorus_raft::GroupId;
 
 use super::{
     StoreError,
+    index::rebuilt,
     key::{Family, KeyWriter},
     reader::Reader,
+    unless_damaged,
 };
 use crate::codec;
 
@@ -20,5 +22,6 @@ pub fn key(group: GroupId, uid: RunUid) -> Bytes {
 
 /// Returns the info of a run without its input.
 pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<Option<RunInfo>, StoreError> {
-    Ok(reader.read(&key(group, uid))?.map(codec::decode_info).transpose()?)
+    let Some(row) = unless_damaged(reader.read(&key(group, uid)))? else { return rebuilt::info(reader, group, uid) };
+    Ok(row.map(codec::decode_info).transpose()?)
 }

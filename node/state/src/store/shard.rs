@@ -117,7 +117,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn run_info(&self, uid: RunUid) -> Result<Option<RunInfo>, StoreError> {
-        read_info(&*self.view(), self.group, uid)
+        read_info(&*self.view(), self.group, uid).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns the part of a run that decisions change, with its output.
@@ -125,7 +125,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn run_head(&self, uid: RunUid) -> Result<Option<RunHead>, StoreError> {
-        read_head(&*self.view(), self.group, uid)
+        read_head(&*self.view(), self.group, uid).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns a run without its payloads and steps.
@@ -133,7 +133,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn run_summary(&self, uid: RunUid) -> Result<Option<RunSummary>, StoreError> {
-        list::summary(&*self.view(), self.group, uid)
+        list::summary(&*self.view(), self.group, uid).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns the state of a step; `None` while the step is pending.
@@ -141,7 +141,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn step(&self, uid: RunUid, id: &StepId) -> Result<Option<StepState>, StoreError> {
-        step::get(&*self.view(), self.group, uid, id)
+        step::get(&*self.view(), self.group, uid, id).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns at most `limit` items of a `for_each` or `repeat`, beginning with position `from`.
@@ -149,7 +149,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn items(&self, uid: RunUid, container: &StepId, from: u32, limit: usize) -> Result<ItemPage, StoreError> {
-        step::items(&*self.view(), self.group, uid, container, from, limit)
+        step::items(&*self.view(), self.group, uid, container, from, limit).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns the complete state of a run.
@@ -196,19 +196,10 @@ impl ShardStore {
         let unfinished = run.steps.iter().filter(|(_, state)| !state.status.is_final());
         for step in unfinished.flat_map(|(step, _)| std::iter::once(step.clone()).chain(step.undoes())) {
             if let Some(journal) = run.steps.get(&step).and_then(|state| state.journal.as_ref()) {
-                self.journal(uid, &step, journal.last, usize::MAX, usize::MAX).map_err(|error| self.name_damaged(uid, error))?;
+                self.journal(uid, &step, journal.last, usize::MAX, usize::MAX)?;
             }
         }
         Ok(())
-    }
-
-    fn name_damaged(&self, uid: RunUid, error: StoreError) -> StoreError {
-        if !error.is_damage() {
-            return error;
-        }
-        let info = self.info_without_input(uid).ok().flatten();
-        let run = info.map_or_else(|| uid.to_string(), |info| format!("{}/{}", info.namespace, info.run_id));
-        StoreError::DamagedRun { run, source: Box::new(error) }
     }
 
     fn load(&self, uid: RunUid, needs_signals: impl FnOnce(&RunHead) -> bool) -> Result<Option<LoadedRun>, StoreError> {
@@ -320,7 +311,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn history(&self, uid: RunUid, from_sequence: u64, limit: usize) -> Result<Vec<(u64, Event)>, StoreError> {
-        history::page(&*self.view(), self.group, uid, from_sequence, limit)
+        history::page(&*self.view(), self.group, uid, from_sequence, limit).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Like [`Self::history`], but with at most `bytes_max` bytes of events. Returns at least one
@@ -329,7 +320,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn history_within(&self, uid: RunUid, from_sequence: u64, limit: usize, bytes_max: usize) -> Result<Vec<(u64, Event)>, StoreError> {
-        history::page_within(&*self.view(), self.group, uid, from_sequence, limit, bytes_max)
+        history::page_within(&*self.view(), self.group, uid, from_sequence, limit, bytes_max).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns events with the entries of a step's journal, newest first, beginning with the sequence `from`. The limits are
@@ -338,7 +329,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn journal(&self, uid: RunUid, step: &StepId, from: u64, limit: usize, bytes_max: usize) -> Result<Vec<(u64, Event)>, StoreError> {
-        history::journal(self.disk(), (self.group, uid, step), from, limit, bytes_max)
+        history::journal(self.disk(), (self.group, uid, step), from, limit, bytes_max).map_err(|error| self.name_damaged(uid, error))
     }
 
     /// Returns at most `limit` timers following `after` that are due at `until` or earlier,
@@ -347,9 +338,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn timers_after(&self, after: Option<&Timer>, until: Timestamp, limit: usize) -> Result<Vec<TimerEntry>, StoreError> {
-        let view = self.view();
-        let timers = timer::page(&*view, self.group, after, until, limit)?;
-        timer::resolve(&*view, self.group, timers)
+        timer::entries(&*self.view(), self.group, after, until, limit)
     }
 
     /// Returns the first timer that is due later than `time`, and not later than `until`. The leader sleeps until then.

@@ -12,8 +12,10 @@ use quorus_raft::GroupId;
 
 use super::{
     StoreError,
+    index::rebuilt,
     key::{Family, KeyReader, KeyWriter},
     reader::Reader,
+    unless_damaged,
 };
 use crate::codec;
 
@@ -36,7 +38,10 @@ pub(crate) fn get(
     uid: RunUid,
     signal: &SignalKey,
 ) -> Result<Option<SignalState>, StoreError> {
-    Ok(reader.read(&key(group, uid, signal))?.map(codec::decode_signal).transpose()?)
+    let Some(row) = unless_damaged(reader.read(&key(group, uid, signal)))? else {
+        return Ok(rebuilt::run(reader, group, uid)?.signals.remove(signal));
+    };
+    Ok(row.map(codec::decode_signal).transpose()?)
 }
 
 /// Returns the range of all keys of a run's signals.
@@ -47,12 +52,12 @@ pub(crate) fn range(group: GroupId, uid: RunUid) -> (Bytes, Bytes) {
 /// Returns all signals of a run.
 pub(crate) fn all(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<BTreeMap<SignalKey, SignalState>, StoreError> {
     let mut signals = BTreeMap::new();
-    reader.visit(&range(group, uid), |key, value| {
+    let scanned = reader.visit(&range(group, uid), |key, value| {
         let (_, signal) = parse(key)?;
         signals.insert(signal, codec::decode_signal(Bytes::copy_from_slice(value))?);
         Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(signals)
+    });
+    Ok(if unless_damaged(scanned)?.is_some() { signals } else { rebuilt::run(reader, group, uid)?.signals })
 }
 
 #[cfg(test)]

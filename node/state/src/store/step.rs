@@ -12,9 +12,11 @@ use quorus_raft::GroupId;
 
 use super::{
     StoreError,
+    index::rebuilt,
     key::{Family, KeyReader, KeyWriter},
     payload,
     reader::Reader,
+    unless_damaged,
 };
 use crate::codec::{self, StepValues};
 
@@ -34,7 +36,14 @@ pub(crate) fn row(
     uid: RunUid,
     step: &StepId,
 ) -> Result<Option<(StepState, StepValues)>, StoreError> {
-    Ok(reader.read(&key(group, uid, step))?.map(codec::decode_step).transpose()?)
+    Ok(encoded(reader, group, uid, step)?.map(codec::decode_step).transpose()?)
+}
+
+fn encoded(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, step: &StepId) -> Result<Option<Bytes>, StoreError> {
+    match unless_damaged(reader.read(&key(group, uid, step)))? {
+        Some(row) => Ok(row),
+        None => Ok(rebuilt::run(reader, group, uid)?.steps.remove(step).map(|(state, values)| codec::encode_step(state, values))),
+    }
 }
 
 /// Reads the data that the row of a step refers to.
@@ -90,7 +99,7 @@ pub(crate) fn items(
     let (mut count, mut bytes) = (0, 0);
     for position in from.. {
         let id = container.item(position);
-        let Some(stored) = reader.read(&key(group, uid, &id))? else { break };
+        let Some(stored) = encoded(reader, group, uid, &id)? else { break };
         let (size, row) = (stored.len(), codec::decode_step(stored)?);
         let in_row = payload_bytes(&row.0);
         let state = with_values(reader, group, uid, row)?;
@@ -124,11 +133,26 @@ pub(crate) fn visit(
     uid: RunUid,
     mut visit: impl FnMut(StepId, (StepState, StepValues)) -> Result<ControlFlow<()>, StoreError>,
 ) -> Result<(), StoreError> {
-    reader.visit(&range(group, uid), |key, value| {
+    let (mut visited, mut has_visitor_failed) = (0, false);
+    let scanned = reader.visit(&range(group, uid), |key, value| {
         let mut key = KeyReader::new(key)?;
         key.uid()?;
-        visit(StepId::from(key.last_text()?), codec::decode_step(Bytes::copy_from_slice(value))?)
-    })
+        let flow = visit(StepId::from(key.last_text()?), codec::decode_step(Bytes::copy_from_slice(value))?);
+        visited += 1;
+        has_visitor_failed = flow.is_err();
+        flow
+    });
+    if has_visitor_failed || !scanned.as_ref().is_err_and(StoreError::is_damage) {
+        return scanned;
+    }
+    let mut rows: Vec<_> = rebuilt::run(reader, group, uid)?.steps.into_iter().collect();
+    rows.sort_by_cached_key(|(step, _)| key(group, uid, step));
+    for (step, row) in rows.into_iter().skip(visited) {
+        if visit(step, row)?.is_break() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns all steps of a run except the pending ones.

@@ -121,6 +121,7 @@ async fn open_runs_with_damaged_values_cost_only_themselves_and_can_be_removed()
     cluster.restart(1);
     cluster.ready().await;
     eventually("the timer is refused", || async { cluster.log(1).contains("the run is damaged").then_some(()) }).await;
+    eventually("the log names both runs", || async { (cluster.log(1).matches("found a damaged run").count() >= 2).then_some(()) }).await;
     let failures = || cluster.log(1).matches("another node has to lead").count();
     let before = failures();
     ended_run(&client, "other", 64).await;

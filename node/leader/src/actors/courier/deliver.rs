@@ -113,6 +113,9 @@ impl DeliveryContext {
             None => self.deliver_run(entry).await,
         };
         delivered.unwrap_or_else(|error| {
+            if matches!(&error, DeliveryError::Store(cause) | DeliveryError::Plan(PlanError::Store(cause)) if cause.is_damage()) {
+                tracing::error!(run = %entry.key, %error, "a message of a damaged run can't be delivered");
+            }
             tracing::debug!(run = %entry.key, step = entry.step.as_ref().map(tracing::field::display), %error, "a delivery failed; the courier repeats it");
             DeliveryStatus::Failed
         })

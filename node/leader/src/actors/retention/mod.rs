@@ -223,6 +223,10 @@ impl PurgerState {
             self.led.propose(record(log::IndexRuns::default())).await?;
         }
         let Unindexed { runs, next } = self.store.unindexed_runs(self.unindexed_from.clone(), INDEXED_AT_ONCE)?;
+        for uid in &runs {
+            // The record would stop a replica that can't read the head of one of its runs.
+            self.store.run_summary(*uid)?;
+        }
         if !runs.is_empty() || next.is_none() {
             let run_uids = runs.iter().map(|uid| Bytes::copy_from_slice(&uid.to_bytes())).collect();
             self.led.propose(record(log::IndexRuns { run_uids, is_last: next.is_none() })).await?;

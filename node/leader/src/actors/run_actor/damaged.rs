@@ -3,16 +3,24 @@
 //! Invariant: a run without its values is only terminated, or has its outbox emptied after its end. It is used for one request.
 
 use quorus_engine::{Command, Run};
+use quorus_node_state::store::StoreError;
 
-use super::{LoadError, RunState, empties_outbox};
+use super::{LoadError, PlanError, RunState, empties_outbox};
 use crate::mailboxes::{Ask, Refusal, Request};
 
 impl RunState {
     /// Refuses requests up to the first one that needs no values, which alone stays in `requests`. Returns `error` if it is
     /// no damage, or if the leadership has not been offered to other nodes yet.
     pub(super) fn load_damaged(&mut self, error: LoadError, requests: &mut Vec<Request>) -> Result<(), LoadError> {
+        let is_kept = self.with.context.fitness.is_kept(self.with.led.group.id());
         let damage = match error {
-            LoadError::Store(damage) if damage.is_damage() && self.with.context.fitness.is_kept(self.with.led.group.id()) => damage,
+            LoadError::Store(damage @ StoreError::DamagedRun { .. }) if is_kept => damage.to_string(),
+            LoadError::Store(damage) | LoadError::Plan(PlanError::Store(damage)) if is_kept && damage.is_damage() => {
+                format!(
+                    "the definition or the id of run {} is damaged. If no other node has a good replica, restore a backup",
+                    self.with.key
+                )
+            }
             other => return Err(other),
         };
         if !std::mem::replace(&mut self.has_logged_damage, true) {
@@ -22,14 +30,14 @@ impl RunState {
         let mut waiting = std::mem::take(requests).into_iter();
         for request in waiting.by_ref() {
             self.run = match self.without_values(&request) {
-                Err(LoadError::Store(error)) if error.is_damage() => None,
+                Err(LoadError::Store(error) | LoadError::Plan(PlanError::Store(error))) if error.is_damage() => None,
                 run => run?,
             };
             if self.run.is_some() {
                 requests.push(request);
                 break;
             }
-            request.reply.send(Err(Refusal::Broken(damage.to_string())));
+            request.reply.send(Err(Refusal::Broken(damage.clone())));
         }
         if !waiting.as_slice().is_empty() {
             self.with.mailbox.put_back(waiting);

@@ -1,11 +1,11 @@
-//! Tests of removals on a RocksDB whose files have a flipped bit.
+//! Tests of reads, decisions and removals on a RocksDB whose files have a flipped bit.
 
 use std::{fs, ops::ControlFlow, sync::Arc};
 
 use proptest::prelude::*;
-use quorus_engine::{Event, EventKind, Failure, Payload, RunHead, RunInfo, RunStatus, RunUid, Timestamp};
+use quorus_engine::{Event, EventKind, Failure, Payload, RunHead, RunInfo, RunStatus, RunUid, SignalKey, TimerKind, Timestamp};
 use quorus_proto::log;
-use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions};
+use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
 
 use super::{
     purge::keys_of,
@@ -16,7 +16,15 @@ use super::{
 use crate::{
     codec::encode_event_of,
     formats::Format,
-    store::{head, key::Family, neighbours::between, reader::Reader},
+    store::{
+        Timer, head,
+        index::{place, rebuilt, timer},
+        info,
+        key::Family,
+        neighbours::between,
+        reader::Reader,
+        signal, step,
+    },
 };
 
 fn uid(number: u32) -> RunUid {
@@ -44,20 +52,45 @@ fn large_run(uid: RunUid) -> log::RunBatch {
     whole
 }
 
-fn with_runs(mut shard: Shard) -> Shard {
+fn decision(uid: RunUid, expected_seq: u64, kinds: Vec<EventKind>) -> log::RunBatch {
+    let mut batch = log::RunBatch { expected_seq, ..run(uid.0, &uid.to_string(), "", 10, None) };
+    batch.events = kinds.into_iter().map(|kind| encode_event_of(&Event { time: Timestamp(10), kind }, &mut batch.values)).collect();
+    batch
+}
+
+/// An open run of 6 events. Its info, its signal and the second of its three queued steps are large enough for a blob file.
+fn open_run(uid: RunUid) -> log::RunBatch {
+    let payload = Payload { data: "1".repeat(2000).into(), encoding: String::new() };
+    let labels = [("long".to_owned(), "1".repeat(2000))].into();
+    let info = RunInfo { namespace: "ns".into(), run_id: uid.to_string(), uid, labels, ..RunInfo::default() };
+    let queued = |step: &str| EventKind::StepQueued {
+        step: step.into(),
+        input: Some(payload.clone()),
+        queue: "q".into(),
+        priority: 3,
+        schedule_deadline: None,
+        step_deadline: None,
+    };
+    let signal =
+        EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: Some(payload.clone()), principal: Default::default() };
+    let checkpoint = EventKind::StepCheckpointed { step: "b".into(), attempt: 1, checkpoint: payload.clone() };
+    decision(uid, 0, vec![EventKind::RunStarted(Box::new(info)), signal, queued("a"), queued("b"), queued("c"), checkpoint])
+}
+
+fn with_runs(mut shard: Shard, make: fn(RunUid) -> log::RunBatch) -> Shard {
     let record = log::Record { term: 1, ..log::Record::default() };
     shard.apply(&[
         entry(1, &log::Record { open_epoch: Some(log::OpenEpoch::default()), ..record.clone() }),
         entry(2, &log::Record { index_runs: Some(log::IndexRuns::default()), ..record.clone() }),
-        entry(3, &log::Record { batches: (1..=20).map(uid).map(large_run).collect(), counts_bytes: true, ..record }),
+        entry(3, &log::Record { batches: (1..=20).map(uid).map(make).collect(), counts_bytes: true, ..record }),
     ]);
     shard
 }
 
 /// A replica that can't read these rows of run 5.
-fn damaged(folder: &tempfile::TempDir, families: &[Family]) -> Shard {
+fn damaged(folder: &tempfile::TempDir, families: &[Family], make: fn(RunUid) -> log::RunBatch) -> Shard {
     let open = || -> Arc<dyn Disk> { Arc::new(RocksDisk::open(folder.path(), &RocksOptions::default()).unwrap()) };
-    with_runs(Shard::on(open())).disk.write(Batch::new(), Durability::Flushed).unwrap();
+    with_runs(Shard::on(open()), make).disk.write(Batch::new(), Durability::Flushed).unwrap();
     let ranges = || families.iter().map(|family| between(GROUP, *family, uid(5), uid(5)));
     let mut files = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
     let file = files.find(|file| file.extension().is_some_and(|end| end == "blob")).unwrap();
@@ -85,7 +118,7 @@ fn a_damaged_run_and_its_neighbours_are_removed_with_the_same_result_as_on_a_goo
     for family in [Family::History, Family::Payload, Family::Signal, Family::Info, Family::Head] {
         for rounds in [vec![(1..20).collect()], vec![around.clone(), vec![5]]] {
             let folder = tempfile::tempdir().unwrap();
-            let (mut bad, mut good) = (damaged(&folder, &[family]), with_runs(Shard::new()));
+            let (mut bad, mut good) = (damaged(&folder, &[family], large_run), with_runs(Shard::new(), large_run));
             for runs in rounds {
                 let record = removal(&bad, &runs, Format::V6);
                 assert_eq!(record, removal(&good, &runs, Format::V6), "{family:?}");
@@ -108,7 +141,7 @@ fn a_leader_leaves_out_only_the_run_whose_removal_it_could_not_apply() {
     ];
     for (families, format) in cases {
         let folder = tempfile::tempdir().unwrap();
-        let mut shard = damaged(&folder, &families);
+        let mut shard = damaged(&folder, &families, large_run);
         let record = removal(&shard, &Vec::from_iter(1..=20), format);
         shard.apply(&[entry(9, &record)]);
         let left = (1..=20).filter(|run| shard.store.current_uid("ns", &uid(*run).to_string()).unwrap().is_some());
@@ -116,16 +149,74 @@ fn a_leader_leaves_out_only_the_run_whose_removal_it_could_not_apply() {
     }
 }
 
+#[test]
+fn an_open_run_with_a_damaged_info_step_or_signal_goes_on_as_on_a_good_replica() {
+    for family in [Family::Info, Family::Step, Family::Signal] {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut bad, mut good) = (damaged(&folder, &[family], open_run), with_runs(Shard::new(), open_run));
+        let read = |shard: &Shard| (shard.store.load_run(uid(5)).unwrap(), shard.store.open_steps_after(None, 100, false).unwrap());
+        assert_eq!(read(&bad), read(&good), "{family:?}");
+        let kinds = vec![
+            EventKind::StepCheckpointed { step: "b".into(), attempt: 1, checkpoint: Payload::default() },
+            EventKind::SignalConsumed { signal: SignalKey { name: "go".into(), seq: 2 }, step: "a".into() },
+        ];
+        let entries = [entry(9, &log::Record { term: 1, batches: vec![decision(uid(5), 6, kinds)], ..log::Record::default() })];
+        assert_eq!(bad.apply(&entries), good.apply(&entries), "{family:?}");
+        assert_eq!(read(&bad), read(&good), "{family:?}");
+        // An info is never written again, so it stays damaged.
+        assert!(family == Family::Info || bad.digest() == good.digest(), "{family:?}");
+    }
+}
+
+#[test]
+fn a_run_without_a_readable_name_holds_up_no_other_timer_or_message() {
+    let folder = tempfile::tempdir().unwrap();
+    let (shard, mut batch) = (damaged(&folder, &[Family::Info, Family::History], large_run), Batch::new());
+    for uid in (4..=8).map(uid) {
+        batch.put(Table::State, timer::key(GROUP, &Timer { due: Timestamp(1), uid, kind: TimerKind::RunTimeout, step: None }), "");
+        batch.put(Table::State, place::key(GROUP, place::PlaceIndex::Owed, uid, None), "");
+    }
+    shard.disk.write(batch, Durability::Buffered).unwrap();
+    let timers: Vec<_> = shard.store.timers_after(None, Timestamp(1), 3).unwrap().iter().map(|entry| entry.timer.uid).collect();
+    let owed: Vec<_> = shard.store.owed_after(None, 3).unwrap().iter().map(|entry| entry.place.uid).collect();
+    assert_eq!(timers, [4, 6, 7].map(uid));
+    assert_eq!(owed, timers);
+}
+
+#[test]
+fn a_damaged_run_is_found_and_shown_with_the_remedy_that_works() {
+    let check = |families: &[Family], make: fn(RunUid) -> log::RunBatch, remedy: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        let shard = damaged(&folder, families, make);
+        let found: Vec<String> = shard.store.damaged_runs(None).unwrap().0.iter().map(ToString::to_string).collect();
+        assert!(found.len() == 1 && found[0].contains(&format!("ns/{}", uid(5))) && found[0].contains(remedy), "{found:?}");
+        assert_eq!(shard.store.shown_summary(uid(5)).unwrap().unwrap().info.uid, uid(5));
+    };
+    check(&[Family::Head], large_run, "with `quorus runs purge`");
+    check(&[Family::Step], open_run, "with `quorus runs terminate`");
+    check(&[Family::Step, Family::History], open_run, "can't be removed");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 50, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_history_gives_the_stored_head(ops in ops(90)) {
+    fn the_history_gives_the_stored_rows(ops in ops(90)) {
         let (world, mut shard) = (World::of(&ops), Shard::new());
         shard.apply(&world.entries);
         for uid in world.runs.keys().chain(&world.purged) {
             let rebuilt = shard.store.rebuild_head(*uid).unwrap().map(|(head, _)| RunHead { output: None, ..head });
             prop_assert_eq!(rebuilt, head::get(shard.store.disk(), GROUP, *uid).unwrap().map(|(head, _)| head));
+            let disk = shard.store.disk();
+            let (rows, mut steps) = (rebuilt::run(disk, GROUP, *uid).unwrap(), std::collections::BTreeMap::new());
+            step::visit(disk, GROUP, *uid, |step, row| {
+                steps.insert(step, row);
+                Ok(ControlFlow::Continue(()))
+            })
+            .unwrap();
+            prop_assert_eq!(rows.steps, steps);
+            prop_assert_eq!(rows.signals, signal::all(disk, GROUP, *uid).unwrap());
+            prop_assert_eq!(rebuilt::info(disk, GROUP, *uid).unwrap(), info::get(disk, GROUP, *uid).unwrap());
         }
     }
 }

@@ -121,7 +121,10 @@ pub(crate) fn visit(
             return Ok(ControlFlow::Continue(()));
         }
         match visit_run(uid) {
-            Err(error) if skips_damaged && error.is_damage() => Ok(ControlFlow::Continue(())),
+            Err(error) if skips_damaged && error.is_damage() => {
+                tracing::error!(shard = group, %uid, ?error, "the tasks of a damaged run wait until a good replica leads");
+                Ok(ControlFlow::Continue(()))
+            }
             flow => flow,
         }
     })

@@ -103,7 +103,8 @@ pub(crate) fn places(
     Ok(found)
 }
 
-/// Returns at most `limit` index entries following `after`. Reads the run of each of them.
+/// Returns at most `limit` index entries following `after`. Reads the run of each of them. An entry of the outbox is logged
+/// and left out if the name of its run is damaged.
 pub(crate) fn page(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
@@ -111,13 +112,21 @@ pub(crate) fn page(
     after: Option<&RunPlace>,
     limit: usize,
 ) -> Result<Vec<PlaceEntry>, StoreError> {
-    let found = places(reader, group, index, after, limit)?;
+    let mut found = places(reader, group, index, after, limit)?.into_iter();
     let mut entries = Vec::with_capacity(found.len());
     let mut last: Option<quorus_engine::RunInfo> = None;
-    for place in found {
+    while let Some(place) = found.next() {
         let info = match last.take() {
             Some(info) if info.uid == place.uid => info,
-            _ => info::get(reader, group, place.uid)?.ok_or(StoreError::Missing { what: "info", uid: place.uid })?,
+            _ => match info::get(reader, group, place.uid) {
+                Err(error) if error.is_damage() && index == PlaceIndex::Owed => {
+                    tracing::error!(shard = group, uid = %place.uid, "a message of a damaged run waits until a good replica leads");
+                    // Callers take a short page for the last one.
+                    found = places(reader, group, index, Some(&place), limit - entries.len())?.into_iter();
+                    continue;
+                }
+                info => info?.ok_or(StoreError::Missing { what: "info", uid: place.uid })?,
+            },
         };
         entries.push(PlaceEntry { place, namespace: info.namespace.clone(), run_id: info.run_id.clone() });
         last = Some(info);

@@ -5,19 +5,20 @@
 //! Invariant: a leader proposes no removal for which it can't read these, or the entry of the run id. Such a record would stop its
 //! replica, which may be the only one.
 
-use std::{collections::BTreeMap, convert::Infallible, ops::ControlFlow};
+use std::{collections::BTreeMap, ops::ControlFlow};
 
 use bytes::Bytes;
-use quorus_engine::{EventKind, Parent, RunHead, RunInfo, RunUid, SignalKey, SignalState, StateMut, StepId, StepState, Timestamp, fold};
+use quorus_engine::{Parent, RunHead, RunInfo, RunUid, Timestamp};
 use quorus_proto::log;
 
-use super::place::{self, PlaceIndex};
+use super::{
+    place::{self, PlaceIndex},
+    rebuilt,
+};
 use crate::{
     codec::{self, HeadNotes},
     formats::Format,
-    store::{
-        ShardStore, StoreError, head, history, id, info, key::Family, neighbours::first_rows, payload, reader::Reader, unless_damaged,
-    },
+    store::{ShardStore, StoreError, head, id, info, key::Family, neighbours::first_rows, payload, reader::Reader, unless_damaged},
 };
 
 /// What a leader knows of a run that it wants to remove.
@@ -122,26 +123,13 @@ impl ShardStore {
     /// # Errors
     /// If neither its row nor the first event can be read.
     pub fn info_without_input(&self, uid: RunUid) -> Result<Option<RunInfo>, StoreError> {
-        if let Some(stored) = unless_damaged(info::get(self.disk(), self.group(), uid))? {
-            return Ok(stored);
-        }
-        let mut info = None;
-        history::visit_without_values(self.disk(), self.group(), uid, |event| {
-            if let EventKind::RunStarted(started) = event.kind {
-                info = Some(*started);
-            }
-            ControlFlow::Break(())
-        })?;
-        Ok(info)
+        info::get(self.disk(), self.group(), uid)
     }
 
-    /// Folds the history of a run. The result is only good for a removal: its notes claim each row that the run could have.
+    /// Folds the history of a run. The notes are only good for a removal: they claim each row that the run could have.
     pub(crate) fn rebuild_head(&self, uid: RunUid) -> Result<Option<(RunHead, HeadNotes)>, StoreError> {
-        let mut run = Rebuilt::default();
-        let mut bytes = history::visit_without_values(self.disk(), self.group(), uid, |event| {
-            let Ok(()) = fold(&mut run, &event);
-            ControlFlow::Continue(())
-        })?;
+        let run = rebuilt::run(self.disk(), self.group(), uid)?;
+        let mut bytes = run.bytes;
         let values = (payload::value_key(self.group(), uid, 0), payload::value_key(self.group(), uid, u32::MAX));
         // Only the leader uses the sum, so replicas agree even if it lacks a damaged value.
         unless_damaged(self.disk().visit(&values, |_, value| {
@@ -150,28 +138,5 @@ impl ShardStore {
         }))?;
         let notes = HeadNotes { history_bytes: Some(bytes), indexed: true, values: u32::MAX, ..HeadNotes::default() };
         Ok((run.head.seq > 0).then_some((run.head, notes)))
-    }
-}
-
-#[derive(Default)]
-struct Rebuilt {
-    head: RunHead,
-    steps: BTreeMap<StepId, StepState>,
-    signals: BTreeMap<SignalKey, SignalState>,
-}
-
-impl StateMut for Rebuilt {
-    type Error = Infallible;
-
-    fn head(&mut self) -> Result<&mut RunHead, Infallible> {
-        Ok(&mut self.head)
-    }
-
-    fn step(&mut self, id: &StepId) -> Result<&mut StepState, Infallible> {
-        Ok(self.steps.entry(id.clone()).or_default())
-    }
-
-    fn signal(&mut self, key: &SignalKey) -> Result<&mut SignalState, Infallible> {
-        Ok(self.signals.entry(key.clone()).or_default())
     }
 }

@@ -16,6 +16,7 @@ use crate::{
         StoreError, info,
         key::{Family, KeyReader, KeyWriter, prefix_end},
         reader::Reader,
+        unless_damaged,
     },
 };
 
@@ -104,14 +105,31 @@ pub(crate) fn first_after(
     Ok(first)
 }
 
-/// Reads the namespaces and ids of the runs that the timers belong to.
-pub(crate) fn resolve(reader: &(impl Reader + ?Sized), group: GroupId, timers: Vec<Timer>) -> Result<Vec<TimerEntry>, StoreError> {
+/// Like [`page`], with the namespaces and ids of the runs. A timer is logged and left out if these are damaged.
+pub(crate) fn entries(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    after: Option<&Timer>,
+    until: Timestamp,
+    limit: usize,
+) -> Result<Vec<TimerEntry>, StoreError> {
+    let mut timers = page(reader, group, after, until, limit)?;
     let mut entries = Vec::with_capacity(timers.len());
-    for timer in timers {
-        let info = info::get(reader, group, timer.uid)?.ok_or(StoreError::Missing { what: "info", uid: timer.uid })?;
-        entries.push(TimerEntry { timer, namespace: info.namespace, run_id: info.run_id });
+    loop {
+        let mut left_out = None;
+        for timer in timers {
+            let Some(info) = unless_damaged(info::get(reader, group, timer.uid))? else {
+                tracing::error!(shard = group, uid = %timer.uid, "a timer of a damaged run waits until a good replica leads");
+                left_out = Some(timer);
+                break;
+            };
+            let info = info.ok_or(StoreError::Missing { what: "info", uid: timer.uid })?;
+            entries.push(TimerEntry { timer, namespace: info.namespace, run_id: info.run_id });
+        }
+        // Callers take a short page for the last one.
+        let Some(left_out) = left_out else { return Ok(entries) };
+        timers = page(reader, group, Some(&left_out), until, limit - entries.len())?;
     }
-    Ok(entries)
 }
 
 /// Returns the number that stands for a kind of timer in keys. It is on disk: never change one.
