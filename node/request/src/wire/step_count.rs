@@ -14,7 +14,7 @@ use tonic::{Status, body::Body};
 use super::errors;
 
 /// Maximum number of steps and definitions in a request.
-const REQUEST_STEPS_MAX: usize = 100_000;
+const REQUEST_STEPS_MAX: usize = 200_000;
 /// A flag and the length stand before each message of gRPC.
 const HEAD_BYTES: usize = 5;
 

@@ -10,6 +10,8 @@ use super::schema_graph::Graph;
 
 /// Maximum cost of deciding whether a value fits.
 pub(super) const ROUNDS_MAX: usize = 10_000_000;
+/// Further rounds for each part of the value. So a long list is not refused for its length.
+const ROUNDS_PER_VALUE: usize = 200;
 /// Maximum cost of listing violations. The validator has all of them in memory before it returns the first.
 const LISTING_ROUNDS_MAX: usize = 500_000;
 /// The validator follows parts by recursion.
@@ -20,7 +22,9 @@ const LISTED_BYTES_PER_VIOLATION: usize = 16;
 const KEYS_PER_ROUND: usize = 8;
 
 pub(super) fn can_decide(graph: &Graph, value: &Value) -> bool {
-    Walk::new(graph, false).visit(0, value, 0).is_some()
+    let mut walk = Walk::new(graph, false);
+    walk.rounds_left += rounds_of(value) * ROUNDS_PER_VALUE;
+    walk.visit(0, value, 0).is_some()
 }
 
 pub(super) fn can_list(graph: &Graph, value: &Value) -> bool {
@@ -57,7 +61,7 @@ impl<'g> Walk<'g> {
         if outer == Some(address) || (is_remembered && !self.decided.insert((index, address))) {
             return Some(());
         }
-        if depth == DEPTH_MAX {
+        if depth == DEPTH_MAX || self.decided.len() > ROUNDS_MAX {
             return None;
         }
         if part.reads_all || (self.is_listing && graph.has_branches) {

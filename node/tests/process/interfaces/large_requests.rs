@@ -41,8 +41,8 @@ async fn definitions_that_grow_are_refused_while_a_run_is_served() {
 
     let why = refusal(source(with_references(5_000))).await;
     assert!(why.contains("nested more than 200 deep"), "{why}");
-    let definitions = vec![v1::AnyDefinition::default(); 100_001];
+    let definitions = vec![v1::AnyDefinition::default(); 200_001];
     let request = v1::PlanDefinitionsRequest { commit: Some(v1::Commit { definitions, ..Default::default() }), ..Default::default() };
     let why = client.plan_definitions(request).await.unwrap_err().to_string();
-    assert!(why.contains("more than 100000 steps"), "{why}");
+    assert!(why.contains("more than 200000 steps"), "{why}");
 }
