@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorus_node_cluster::members::{Move, Reason, Refusal, refuse};
-use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto};
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits};
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
@@ -49,7 +49,8 @@ impl Api {
         if dry_run {
             return Ok(true);
         }
-        let change = MembersChange::SetState { node, state, principal: from_proto::principal(principal), reason };
+        let change =
+            MembersChange::SetState { node, state, principal: from_proto::principal(principal), reason: limits::cut_reason(&reason) };
         match context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await? {
             SystemAnswer::ClusterChanged { changed: true } => Ok(true),
             SystemAnswer::ClusterChanged { changed: false } => {

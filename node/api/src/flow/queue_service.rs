@@ -91,7 +91,8 @@ impl Api {
         if !limits::is_name(&queue) {
             return Err(errors::invalid(vec![("queue".into(), limits::NAME_RULE.into())]));
         }
-        let command = FlowCommand::SetQueuePaused { queue, on, principal: from_proto::principal(principal), reason };
+        let command =
+            FlowCommand::SetQueuePaused { queue, on, principal: from_proto::principal(principal), reason: limits::cut_reason(&reason) };
         Ok(change_flow(&self.context, request_context, command).await?.changed)
     }
 }

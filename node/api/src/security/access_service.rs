@@ -10,7 +10,7 @@ use quorus_node_request::{
     caller,
     caller::Caller,
     origin,
-    wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
+    wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
 use quorus_node_service::{
     ServiceContext,
@@ -156,6 +156,7 @@ impl AccessService for Api {
     ) -> Result<Response<v1::RevokeCredentialResponse>, Status> {
         let request_context = RequestContext::of(&request);
         let v1::RevokeCredentialRequest { credential, reason, principal } = request.into_inner();
+        let reason = limits::cut_reason(&reason);
         let _permit = self.context.admission.change()?;
         if !api_key::is_id(&credential) {
             return Err(errors::invalid(vec![(

@@ -18,6 +18,8 @@ pub const LINK_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024 * 1024;
 pub const TASK_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Longest id or name, in characters.
 pub const NAME_CHARS_MAX: usize = 200;
+/// Longest reason that is stored, in characters.
+const REASON_CHARS_MAX: usize = 4096;
 /// Maximum number of labels of a start request.
 pub const LABELS_MAX: usize = 64;
 /// Maximum number of entries on a page of a list.
@@ -89,6 +91,11 @@ pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status>
         }
     }
     if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }
+}
+
+/// Cuts a reason that is too long. A refusal would keep a program from pausing or stopping something.
+pub fn cut_reason(text: &str) -> String {
+    quorus_spec::text::cut(text, REASON_CHARS_MAX)
 }
 
 /// The page size to use for the requested one. 0 means that the request names none.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorus_node_request::wire::{errors, to_proto};
+use quorus_node_request::wire::{errors, limits, to_proto};
 use quorus_node_state::system::Override;
 use quorus_proto::{log, v1};
 use tonic::Status;
@@ -26,7 +26,7 @@ pub fn wanted(context: &ServiceContext, lasts: Option<prost_types::Duration>, re
         return Err(errors::invalid(violations));
     }
     let lasts = i64::try_from(lasts.as_millis()).unwrap_or(i64::MAX);
-    Ok(Some(log::Override { until_ms: context.clock.now().0.saturating_add(lasts), reason }))
+    Ok(Some(log::Override { until_ms: context.clock.now().0.saturating_add(lasts), reason: limits::cut_reason(&reason) }))
 }
 
 /// Converts an override to the message of the API.
