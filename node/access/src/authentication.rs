@@ -191,7 +191,11 @@ impl Access {
             credential: verified.id,
             ..Caller::default()
         };
-        issuer.add_roles(&verified.claims, &mut caller.roles);
+        if issuer.has_large_rules() {
+            quorus_node_base::aside::CLAIMS.run(async { issuer.add_roles(&verified.claims, &mut caller.roles) }).await;
+        } else {
+            issuer.add_roles(&verified.claims, &mut caller.roles);
+        }
         rules.add_grants(&caller.who(), &mut caller.roles);
         Ok(Identity { caller: caller.into(), expires: Some(verified.expires), notes: verified.notes, ..Identity::default() })
     }

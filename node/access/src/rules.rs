@@ -2,12 +2,15 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use jsonwebtoken::jwk::JwkSet;
 use quorus_engine::Formula;
-use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind};
+use quorus_node_request::{
+    caller::{ALL_NAMESPACES, Caller, CallerKind},
+    definitions::resource::INLINE_BYTES_MAX,
+};
 use quorus_node_state::system::AccessBook;
 use quorus_proto::{
     log::ApiKey,
@@ -37,8 +40,8 @@ pub(super) struct Rules {
     book: Arc<AccessBook>,
     /// Ids of keys, by the hash of the key.
     keys: BTreeMap<Vec<u8>, String>,
-    /// The roles that grants give, by the name of the person or program.
-    grants: BTreeMap<String, Roles>,
+    /// By the name of the person or program. A copy for each name would multiply the size of a grant.
+    grants: BTreeMap<String, Vec<Arc<AccessGrant>>>,
     /// Issuers of tokens, by their URLs. One URL can have several, for tokens with different audiences: for example, one for
     /// people and one for programs.
     issuers: BTreeMap<String, Vec<Arc<Issuer>>>,
@@ -53,25 +56,34 @@ pub(super) struct Issuer {
     pub(super) spec: TokenIssuer,
     /// The public keys in the definition. `None` if they are fetched.
     pub(super) keys: Option<Arc<JwkSet>>,
-    rules: Vec<(Formula, ClaimRule)>,
+    /// Compiled for the first token. All requests wait while [`Rules`] are made, also those of nodes.
+    rules: OnceLock<Vec<(Formula, ClaimRule)>>,
 }
 
 impl Issuer {
     pub(super) fn new(name: &str, spec: TokenIssuer) -> Self {
-        // Nodes check a definition before they store it. So a newer version has written what can't be read.
-        let compile = |rule: &ClaimRule| match Formula::compile(&rule.when, &[CLAIMS]) {
-            Ok(condition) => Some((condition, rule.clone())),
-            Err(_) => {
-                tracing::error!(issuer = %name, condition = %rule.when, "an access rule can't be read, and gives nothing");
-                None
-            }
-        };
-        let rules = spec.rules.iter().filter_map(compile).collect();
         let keys = fixed_keys(&spec.keys).unwrap_or_else(|error| {
             tracing::error!(issuer = %name, %error, "the keys of an issuer can't be read, so its tokens are refused");
             Some(JwkSet::default())
         });
-        Self { name: name.to_owned(), spec, keys: keys.map(Arc::new), rules }
+        Self { name: name.to_owned(), spec, keys: keys.map(Arc::new), rules: OnceLock::new() }
+    }
+
+    fn compile(&self) -> Vec<(Formula, ClaimRule)> {
+        // Nodes check a definition before they store it. So a newer version has written what can't be read.
+        let compile = |rule: &ClaimRule| match Formula::compile(&rule.when, &[CLAIMS]) {
+            Ok(condition) => Some((condition, rule.clone())),
+            Err(_) => {
+                tracing::error!(issuer = %self.name, condition = %rule.when, "an access rule can't be read, and gives nothing");
+                None
+            }
+        };
+        self.spec.rules.iter().filter_map(compile).collect()
+    }
+
+    /// True if [`Self::add_roles`] takes too long for a thread that serves requests.
+    pub(super) fn has_large_rules(&self) -> bool {
+        self.spec.rules.iter().map(|rule| rule.when.len() + rule.roles.len() * rule.namespaces.len()).sum::<usize>() > INLINE_BYTES_MAX
     }
 
     /// The values of `aud` that are accepted.
@@ -88,7 +100,7 @@ impl Issuer {
 
     /// Adds the roles that follow from the claims of a token.
     pub(super) fn add_roles(&self, claims: &Arc<Value>, roles: &mut Roles) {
-        for (condition, rule) in &self.rules {
+        for (condition, rule) in self.rules.get_or_init(|| self.compile()) {
             let holds = |claims: &Arc<Value>| condition.holds(std::slice::from_ref(claims)).ok();
             // A condition without a value gives nothing: for example, the token lacks a claim. The claims as they were
             // sent come first, because a condition may expect a text.
@@ -132,9 +144,10 @@ impl Rules {
         }
         for (name, access) in &book.rules {
             let spec = access.entry.spec.clone().unwrap_or_default();
-            for AccessGrant { who, roles, namespaces } in &spec.grants {
-                for who in who {
-                    add(rules.grants.entry(who.clone()).or_default(), roles, namespaces);
+            for grant in spec.grants.into_iter().map(Arc::new) {
+                let named: BTreeSet<&String> = grant.who.iter().collect();
+                for who in named {
+                    rules.grants.entry(who.clone()).or_default().push(Arc::clone(&grant));
                 }
             }
             if let Some(issuer) = spec.issuer {
@@ -164,8 +177,8 @@ impl Rules {
 
     /// Adds the roles that grants give to a person or program.
     pub(super) fn add_grants(&self, who: &str, roles: &mut Roles) {
-        for (namespace, granted) in self.grants.get(who).into_iter().flatten() {
-            roles.entry(namespace.clone()).or_default().extend(granted.iter().cloned());
+        for grant in self.grants.get(who).into_iter().flatten() {
+            add(roles, &grant.roles, &grant.namespaces);
         }
     }
 
@@ -214,6 +227,7 @@ mod tests {
         let rules = Rules::new(book.into());
         let mut roles = Roles::new();
         let issuer = rules.issuer(&json!({"iss": "https://id.test", "aud": "quorus"})).unwrap();
+        assert!(issuer.rules.get().is_none() && !issuer.has_large_rules(), "only a token waits for the conditions");
         issuer.add_roles(&Arc::new(json!({"groups": ["release", "x"], "admin": false})), &mut roles);
         rules.add_grants("corp:ada", &mut roles);
         rules.add_grants("corp:eve", &mut roles);

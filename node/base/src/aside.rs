@@ -10,22 +10,38 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     future::poll_fn,
-    pin::pin,
+    panic::resume_unwind,
+    pin::{Pin, pin},
     sync::atomic::{AtomicU64, Ordering},
     task::{Poll, Waker},
+    time::Duration,
 };
 
+use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    time::{Instant, Sleep, sleep},
+};
+use tokio_util::sync::CancellationToken;
 
 const CHECKS_AT_ONCE: usize = 2;
 const READS_AT_ONCE: usize = 4;
+const EVENTS_AT_ONCE: usize = 4;
+const CLAIMS_AT_ONCE: usize = 4;
 const BLOCKING_AT_ONCE: usize = 4;
+/// A future that has computed for this long lets others go first.
+const LONG_AFTER: Duration = Duration::from_secs(1);
+const LONG_AT_ONCE: usize = 4;
 
 /// For checking definitions that a caller has sent.
-pub static CHECKS: Turns = Turns::new(CHECKS_AT_ONCE);
+pub static CHECKS: Turns = Turns::new(CHECKS_AT_ONCE, LONG_AT_ONCE);
 /// For decoding and compiling stored definitions, and for converting large requests.
-pub static READS: Turns = Turns::new(READS_AT_ONCE);
+pub static READS: Turns = Turns::new(READS_AT_ONCE, LONG_AT_ONCE);
+/// For reading the events of triggers, and evaluating their expressions.
+pub static EVENTS: Turns = Turns::new(EVENTS_AT_ONCE, LONG_AT_ONCE);
+/// For applying large access rules to the claims of a token.
+pub static CLAIMS: Turns = Turns::new(CLAIMS_AT_ONCE, LONG_AT_ONCE);
 
 thread_local! {
     /// True while this thread has a turn. It must not wait for a second one.
@@ -34,55 +50,118 @@ thread_local! {
 
 /// Limits how many futures compute at a time. The oldest go first, so that few hold the memory of half-done work.
 pub struct Turns {
+    count: usize,
+    /// So many long computations don't count.
+    long_count: usize,
     next_ticket: AtomicU64,
     queue: Mutex<Queue>,
 }
 
 struct Queue {
-    free: usize,
+    /// When each turn began, by ticket.
+    running: BTreeMap<u64, Instant>,
     /// By ticket.
     waiting: BTreeMap<u64, Waker>,
 }
 
+/// A place in the queue, which is left when this is dropped.
+struct Ticket<'t> {
+    turns: &'t Turns,
+    number: u64,
+    computed: Duration,
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.turns.leave(self.number);
+    }
+}
+
 impl Turns {
-    const fn new(count: usize) -> Self {
-        Self { next_ticket: AtomicU64::new(0), queue: Mutex::new(Queue { free: count, waiting: BTreeMap::new() }) }
+    const fn new(count: usize, long_count: usize) -> Self {
+        let queue = Mutex::new(Queue { running: BTreeMap::new(), waiting: BTreeMap::new() });
+        Self { count, long_count, next_ticket: AtomicU64::new(0), queue }
     }
 
     /// Runs a future that may compute for a long time between its awaits.
     pub async fn run<F: Future>(&self, future: F) -> F::Output {
-        let ticket = self.next_ticket.fetch_add(1, Ordering::Relaxed);
-        let _leave = OnDrop(|| self.change(|queue| drop(queue.waiting.remove(&ticket))));
+        let mut ticket = self.ticket();
+        let mut timer: Option<Pin<Box<Sleep>>> = None;
         let mut future = pin!(future);
         poll_fn(|context| {
             if !needs_turn() {
                 return future.as_mut().poll(context);
             }
-            if !self.take(ticket, context.waker()) {
+            if ticket.computed >= LONG_AFTER {
+                ticket = self.ticket();
+            }
+            let number = ticket.number;
+            if !self.take(number, context.waker()) {
+                // Nothing announces that a computation has become long.
+                if timer.insert(Box::pin(sleep(LONG_AFTER / 4))).as_mut().poll(context).is_ready() {
+                    context.waker().wake_by_ref();
+                }
                 return Poll::Pending;
             }
-            let _give_back = OnDrop(|| self.change(|queue| queue.free += 1));
-            with_turn(|| future.as_mut().poll(context))
+            let _give_back = OnDrop(|| self.leave(number));
+            let began = Instant::now();
+            let polled = with_turn(|| future.as_mut().poll(context));
+            ticket.computed += began.elapsed();
+            polled
         })
         .await
     }
 
+    /// Like [`Self::run`], but if the caller leaves, the computation ends at its next expression or schema.
+    /// A task that computes can't notice that. So the future gets a task of its own, without the caller's task-local values.
+    pub async fn run_stoppable<T: Send + 'static>(&'static self, mut future: BoxFuture<'static, T>) -> T {
+        if !needs_turn() {
+            return self.run(future).await;
+        }
+        let left = CancellationToken::new();
+        let _leave = left.clone().drop_guard();
+        let watched = left.clone();
+        let work = poll_fn(move |context| {
+            let watched = watched.clone();
+            let polled = quorus_engine::stoppable(move || watched.is_cancelled(), || future.as_mut().poll(context));
+            polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
+        });
+        let task = quorus_tasks::short("costly-request", async move { left.run_until_cancelled(self.run(work)).await.flatten() });
+        match task.await {
+            Ok(Some(output)) => output,
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            // The runtime shuts down, and drops the caller, too.
+            Ok(None) | Err(_) => std::future::pending().await,
+        }
+    }
+
+    fn ticket(&self) -> Ticket<'_> {
+        Ticket { turns: self, number: self.next_ticket.fetch_add(1, Ordering::Relaxed), computed: Duration::ZERO }
+    }
+
+    fn free(&self, queue: &Queue) -> usize {
+        let long = queue.running.values().filter(|began| began.elapsed() >= LONG_AFTER).count();
+        (self.count + long.min(self.long_count)).saturating_sub(queue.running.len())
+    }
+
     fn take(&self, ticket: u64, waker: &Waker) -> bool {
         let mut queue = self.queue.lock();
-        let is_next = queue.waiting.range(..ticket).take(queue.free).count() < queue.free;
+        let free = self.free(&queue);
+        let is_next = queue.waiting.range(..ticket).take(free).count() < free;
         if is_next {
             queue.waiting.remove(&ticket);
-            queue.free -= 1;
+            queue.running.insert(ticket, Instant::now());
         } else {
             queue.waiting.insert(ticket, waker.clone());
         }
         is_next
     }
 
-    fn change(&self, change: impl FnOnce(&mut Queue)) {
+    fn leave(&self, ticket: u64) {
         let mut queue = self.queue.lock();
-        change(&mut queue);
-        let next: Vec<_> = queue.waiting.values().take(queue.free).cloned().collect();
+        queue.running.remove(&ticket);
+        queue.waiting.remove(&ticket);
+        let next: Vec<_> = queue.waiting.values().take(self.free(&queue)).cloned().collect();
         drop(queue);
         next.into_iter().for_each(Waker::wake);
     }
@@ -135,7 +214,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_during_a_computation_and_the_oldest_that_waits_is_next() {
-        static ONE: Turns = Turns::new(1);
+        static ONE: Turns = Turns::new(1, 0);
         let ((begin, begun), (end, ended)) = (oneshot::channel(), std::sync::mpsc::channel());
         let mut tasks = JoinSet::new();
         tasks.spawn(ONE.run(async move {
@@ -154,7 +233,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn no_turn_is_kept_by_waiting_nesting_or_a_panic() {
-        static ONE: Turns = Turns::new(1);
+        static ONE: Turns = Turns::new(1, 0);
         let mut waits = Box::pin(ONE.run(std::future::pending::<()>()));
         assert_eq!((&mut waits).now_or_never(), None);
         let mut tasks = JoinSet::<()>::new();
@@ -165,6 +244,26 @@ mod tests {
 
     #[tokio::test]
     async fn a_runtime_with_one_thread_takes_no_turns() {
-        assert_eq!(Turns::new(0).run(async { blocking(|| 7) }).now_or_never(), Some(7));
+        assert_eq!(Turns::new(0, 0).run(async { blocking(|| 7) }).now_or_never(), Some(7));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_long_computation_lets_others_pass_and_ends_when_its_caller_leaves() {
+        static ONE: Turns = Turns::new(1, 1);
+        let (alive, mut signs) = tokio::sync::mpsc::unbounded_channel();
+        let endless = async move {
+            alive.send(()).unwrap();
+            while !alive.is_closed() {
+                quorus_engine::stop_point();
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        };
+        let mut caller = JoinSet::new();
+        caller.spawn(ONE.run_stoppable(endless.boxed()));
+        assert_eq!(signs.recv().await, Some(()));
+        let patience = Duration::from_secs(60);
+        assert_eq!(tokio::time::timeout(patience, ONE.run_stoppable(async { 7 }.boxed())).await, Ok(7));
+        drop(caller);
+        assert_eq!(tokio::time::timeout(patience, signs.recv()).await, Ok(None));
     }
 }

@@ -29,6 +29,8 @@ impl<S> Service<Request<Body>> for Bounded<S>
 where
     S: Service<Request<Body>>,
     S::Future: Send + 'static,
+    S::Response: Send + 'static,
+    S::Error: Send + 'static,
 {
     type Response = S::Response;
     type Error = S::Error;
@@ -42,7 +44,8 @@ where
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let Some(turns) = turns_of(method) else { return Either::Left(self.0.call(request)) };
         let message = format!("quorus.v1.{method}Request");
-        Either::Right(turns.run(self.0.call(request.map(|body| step_count::limited(message, body)))).boxed())
+        let answer = self.0.call(request.map(|body| step_count::limited(message, body))).boxed();
+        Either::Right(turns.run_stoppable(answer).boxed())
     }
 }
 

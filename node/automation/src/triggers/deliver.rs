@@ -29,7 +29,7 @@ use super::{
     answer::EventEffect,
     event::Event,
     hook::owned,
-    map::{Mapped, Owner, map},
+    map::{Mapped, Owner, map_aside},
 };
 use crate::{
     notifiers::{Alarm, raise},
@@ -92,7 +92,8 @@ impl Active {
     /// Gives an event its effect.
     pub(super) async fn deliver(&self, context: &Arc<ServiceContext>, event: &Event, traceparent: &str) -> Result<(), Refusal> {
         let principal = self.owner(context)?;
-        let mapped = map(&Owner { namespace: &self.namespace, name: &self.name, principal: Some(&principal) }, &self.definition, event)?;
+        let owner = Owner { namespace: &self.namespace, name: &self.name, principal: Some(&principal) };
+        let mapped = map_aside(&owner, &self.definition, event).await?;
         if mapped.passes() && mapped.event_id.is_none() {
             return Err("event_id: the value is empty, so a repetition of the event could not be recognised".to_owned().into());
         }

@@ -34,10 +34,10 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use quorus_node_access::{Permission, Where, decide};
-use quorus_node_base::{net::charset, observe::names};
+use quorus_node_base::{aside, net::charset, observe::names};
 use quorus_node_request::{
     definitions::{trigger, trigger::Definition},
     wire::{errors::reason, to_proto},
@@ -54,7 +54,7 @@ use super::{
     body,
     compiled::CompiledTriggers,
     event::{Event, Events, events},
-    map::{Owner, map},
+    map::{Mapped, Owner, map_aside},
     post::Post,
     refresh::Refresh,
 };
@@ -258,11 +258,16 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
     }
     hooks.check_owner(context, &owned((namespace, name), state.applied_by.as_ref(), &definition))?;
     // A signature covers the bytes that were sent. And only a known sender may make the node unpack a body.
-    post.body = body::unpack(&head.headers, post.body, &hooks.room, &mut room)?;
+    let read = aside::EVENTS
+        .run(async {
+            post.body = body::unpack(&head.headers, std::mem::take(&mut post.body), &hooks.room, &mut room)?;
+            Ok::<_, HookError>(events(definition.format, definition.per, &post))
+        })
+        .await?;
     let poster = sender.filter(|_| context.system.format() >= quorus_node_state::formats::Format::V5).unwrap_or_default();
     let principal = Some(quorus_proto::v1::Principal { poster, ..state.applied_by.map(to_proto::stored_principal).unwrap_or_default() });
     let owner = Owner { namespace, name, principal: principal.as_ref() };
-    let outcomes = match events(definition.format, definition.per, &post) {
+    let outcomes = match read {
         Ok(events) => carry_out(context, owner, &definition, events, post.header("traceparent").unwrap_or_default()).await,
         Err(message) => vec![Outcome { index: 0, event_id: None, result: Err(HookError::invalid(message)) }],
     };
@@ -340,32 +345,36 @@ async fn carry_out(
     // If a shard has no leader, its events must not use up the time for the others. So after the
     // first 503, each event gets less time.
     let refused = &AtomicBool::new(false);
-    let one = |(index, event): (usize, Result<Event, String>)| {
+    let map = |(index, event): (usize, Result<Event, String>)| async move {
         let event_id = event.as_ref().ok().and_then(|event| event.id.clone());
         let mapped = match event {
             _ if Instant::now() >= until => Err(too_late()),
             // An event is only mapped when its turn comes. Otherwise a long request would be in
             // memory once for each of its events.
-            event => event.and_then(|event| map(&owner, definition, &event)).map_err(HookError::invalid),
+            Ok(event) => map_aside(&owner, definition, &event).await.map_err(HookError::invalid),
+            Err(why) => Err(HookError::invalid(why)),
         };
-        async move {
-            // An event that the filter ignores never waits. Thousands of them would block the
-            // thread without this.
-            tokio::task::yield_now().await;
-            let (event_id, result) = match mapped {
-                Err(error) => (event_id, Err(error)),
-                Ok(mapped) => {
-                    let within = if refused.load(Ordering::Relaxed) { START_SOON } else { START_WITHIN };
-                    (mapped.event_id.clone(), start(context, mapped, traceparent, within).await.map_err(HookError::from))
-                }
-            };
-            if result.as_ref().is_err_and(|error| error.status == StatusCode::SERVICE_UNAVAILABLE) {
-                refused.store(true, Ordering::Relaxed);
-            }
-            Outcome { index, event_id, result }
-        }
+        (index, event_id, mapped)
     };
-    let mut outcomes: Vec<_> = stream::iter(events.enumerate().map(one)).buffer_unordered(SIDE_BY_SIDE).collect().await;
+    let one = |(index, event_id, mapped): (usize, Option<String>, Result<Mapped, HookError>)| async move {
+        // An event that the filter ignores never waits. Thousands of them would block the
+        // thread without this.
+        tokio::task::yield_now().await;
+        let (event_id, result) = match mapped {
+            Err(error) => (event_id, Err(error)),
+            Ok(mapped) => {
+                let within = if refused.load(Ordering::Relaxed) { START_SOON } else { START_WITHIN };
+                (mapped.event_id.clone(), start(context, mapped, traceparent, within).await.map_err(HookError::from))
+            }
+        };
+        if result.as_ref().is_err_and(|error| error.status == StatusCode::SERVICE_UNAVAILABLE) {
+            refused.store(true, Ordering::Relaxed);
+        }
+        Outcome { index, event_id, result }
+    };
+    let all: BoxFuture<'_, Vec<Outcome>> =
+        Box::pin(stream::iter(events.enumerate()).then(map).map(one).buffer_unordered(SIDE_BY_SIDE).collect::<Vec<_>>());
+    let mut outcomes = all.await;
     outcomes.sort_unstable_by_key(|outcome| outcome.index);
     outcomes
 }

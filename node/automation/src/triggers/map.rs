@@ -1,9 +1,10 @@
 //! Makes the request to start or signal a run from an event. The result depends only on the event
 //! and the trigger, unless the event has no id: then a random one is used.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorus_engine::FormulaTemplate;
+use quorus_engine::{FormulaTemplate, stoppable};
+use quorus_node_base::aside;
 use quorus_node_leader::actors::alert_time;
 use quorus_node_request::{
     definitions::{
@@ -15,11 +16,14 @@ use quorus_node_request::{
 use quorus_proto::v1::{EventFormat, Payload, Principal, SignalRunRequest, StartRunRequest};
 use quorus_spec::text::cut;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::event::Event;
 
 /// Maximum number of characters of an event id in messages. Request ids contain a hash of the whole id.
 const EVENT_ID_CHARS_MAX: usize = 500;
+/// The time for all expressions of one event. The limit of cost holds only for each of them.
+const MAPPED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The requests for one event.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -93,6 +97,18 @@ pub fn map(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<
         }
     };
     Ok(Mapped { event_id, start, signal })
+}
+
+/// Like [`map`], without holding up other tasks.
+pub(super) async fn map_aside(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<Mapped, String> {
+    aside::EVENTS.run(async { map_within(MAPPED_WITHIN, owner, definition, event) }).await
+}
+
+fn map_within(within: Duration, owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<Mapped, String> {
+    let until = Instant::now() + within;
+    stoppable(move || Instant::now() >= until, || map(owner, definition, event)).unwrap_or_else(|| {
+        Err(format!("the expressions take more than {} s for this event; compute the values in the workflow", within.as_secs()))
+    })
 }
 
 /// The request to start a run, without run id and request id.
@@ -317,5 +333,16 @@ spec:
     fn an_expression_without_a_value_is_named() {
         let definition = compiled(&ALERTS.replace("event.alert.fingerprint", "event.alert.finger"));
         assert!(mapped(&definition, &alert("firing")).unwrap_err().starts_with("start.run_id: `event.alert.finger`"));
+    }
+
+    #[test]
+    fn the_expressions_of_an_event_end_with_their_time() {
+        let filter = quorus_engine::Formula::compile("1 > 2", &["event"]).ok();
+        let yaml = "api_version: quorus/v1\nkind: Trigger\nmetadata: {name: t}\nspec: {auth: {unsigned: true}, start: {workflow: w}}";
+        let message: Trigger = quorus_spec::read_resource(yaml, "t.yaml", "Trigger").unwrap();
+        let definition = Definition { filter, ..trigger::compile(&message).unwrap() };
+        let (owner, event) = (Owner { namespace: "default", name: "t", principal: None }, Event::found(None, Value::Null));
+        assert!(map_within(Duration::ZERO, &owner, &definition, &event).unwrap_err().contains("take more than"));
+        assert!(!map_within(MAPPED_WITHIN, &owner, &definition, &event).unwrap().passes());
     }
 }

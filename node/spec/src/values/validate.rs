@@ -3,6 +3,7 @@
 use std::{panic, thread};
 
 use jsonschema::{PatternOptions, ValidationError, Validator, error::ValidationErrorKind};
+use quorus_engine::stop_point;
 use serde_json::{Value, json};
 
 use super::{
@@ -54,6 +55,7 @@ impl Schema {
         if !schema.is_object() && !schema.is_boolean() {
             return Err("a schema is a mapping".to_owned());
         }
+        stop_point();
         let graph = Graph::of(schema);
         let work = || validator_of(schema, &graph, age, PATTERNS_BYTES_MAX / sharing.max(1));
         let validator = if graph.parts.len() <= FEW_PARTS {
@@ -69,6 +71,7 @@ impl Schema {
 
     /// Returns the parts of `value` that violate the schema, up to a maximum number. A last entry then says that there are more.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
+        stop_point();
         let of_whole = |message: String| Violation { path: String::new(), message };
         if !can_decide(&self.graph, value) {
             return vec![of_whole(format!(
@@ -116,6 +119,7 @@ fn validator_of(schema: &Value, graph: &Graph, age: Age, budget: usize) -> Resul
 }
 
 fn build(schema: &Value, pattern_bytes: usize) -> Result<Validator, Box<ValidationError<'static>>> {
+    stop_point();
     // Use a regex engine that needs only linear time.
     jsonschema::options().with_pattern_options(PatternOptions::regex().size_limit(pattern_bytes)).build(schema).map_err(Box::new)
 }
@@ -206,5 +210,12 @@ mod tests {
         assert!(Schema::compile(&json!([1])).is_err());
         assert!(Schema::compile(&json!({"$ref": "https://example.org/schema"})).is_err());
         assert!(Schema::compile(&json!(true)).is_ok());
+    }
+
+    #[test]
+    fn a_large_value_may_take_more_rounds() {
+        let names: Vec<_> = (0..4_000).map(|number| format!("n{number}")).collect();
+        let schema = Schema::compile(&json!({"items": {"enum": names}})).unwrap();
+        assert_eq!(schema.violations(&json!(vec!["n0"; 100_000])), []);
     }
 }

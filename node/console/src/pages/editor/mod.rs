@@ -63,7 +63,8 @@ async fn first_text(visitor: &Visitor, params: &Params) -> Result<String, Refusa
 }
 
 async fn check(text: &str, params: &Params) -> Checked {
-    aside::CHECKS.run(async { check::check(text, params.get("namespace")) }).await
+    let (text, namespace) = (text.to_owned(), params.get("namespace").to_owned());
+    aside::CHECKS.run_stoppable(Box::pin(async move { check::check(&text, &namespace) })).await
 }
 
 /// Checks, reviews or applies the text of the form. It takes no `visitor::Form`, because visitors who may change
