@@ -58,6 +58,11 @@ struct Invariant {
 }
 
 impl Judged {
+    /// A seed whose simulation ended without a verdict.
+    pub(super) fn unknown(seed: u64) -> Self {
+        Self { seed, verdict: "unknown".to_owned(), invariants: Vec::new() }
+    }
+
     pub(super) fn violated(&self) -> BTreeSet<String> {
         self.invariants.iter().filter(|invariant| invariant.verdict == "violated").map(|invariant| invariant.id.clone()).collect()
     }

@@ -23,8 +23,8 @@ pub struct Args {
     /// The first seed of a search
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Largest number of seeds per mutant
-    #[arg(long, default_value_t = 30)]
+    /// Largest number of seeds per mutant; the first 40 have each feature
+    #[arg(long, default_value_t = 40)]
     seeds: u64,
     /// Number of seeds that are simulated before their verdicts are read
     #[arg(long, default_value_t = 2)]
@@ -177,7 +177,16 @@ async fn simulate(seeds: &Seeds, mutant: Option<Mutant>, folder: &Path) -> anyho
     command.env(VARIABLE, mutant.map_or("", Mutant::name));
     command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
     let status = command.status().await.context("starting a simulation")?;
-    let judged = outcome::read(&folder)?;
+    let mut judged = outcome::read(&folder)?;
+    if let Some(mutant) = mutant {
+        // A bug can make a background task fail, which ends the simulation. Another seed may still catch it.
+        for seed in *first..first + count {
+            if judged.iter().all(|known| known.seed != seed) {
+                anstream::eprintln!("{}: seed {seed} ended without a verdict", mutant.name());
+                judged.push(Judged::unknown(seed));
+            }
+        }
+    }
     ensure!(!judged.is_empty(), "the simulation of seeds {first} to {} left no results.json; it ended with {status}", first + count - 1);
     Ok(judged)
 }
