@@ -65,7 +65,7 @@ impl Results {
 /// The result of one invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvariantResult {
-    /// `I1` to `I22`.
+    /// `I1` to `I23`.
     pub id: String,
     /// The invariant in a few words.
     pub title: String,

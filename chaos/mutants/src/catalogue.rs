@@ -59,6 +59,8 @@ mutants! {
     OneRetryTooMany: "one-retry-too-many", ["I9"];
     /// A new attempt begins at once, without a pause.
     NoBackoff: "no-backoff", ["I9"];
+    /// A task with `on_crash: fail` is repeated after its lease was lost.
+    OnCrashIgnored: "on-crash-ignored", ["I23"];
 
     // Durability and replication.
     /// Starts and outcomes are acknowledged before they are replicated.
@@ -119,10 +121,10 @@ mutants! {
     DenialIgnored: "denial-ignored", ["I20"];
 
     // Definitions.
-/// The leader proposes the changes of a commit one by one.
-HalfCommit: "half-commit", ["I22"];
+    /// The leader proposes the changes of a commit one by one.
+    HalfCommit: "half-commit", ["I22"];
 
-// Liveness and load.
+    // Liveness and load.
     /// A new leader ignores tasks that wait in queues.
     ForgottenQueue: "forgotten-queue", ["I6"];
     /// A leader with a slow or hanging disk keeps its leaderships.

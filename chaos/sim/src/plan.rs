@@ -8,6 +8,7 @@ use super::{
     features::{
         addresses::{self, AddressChange},
         members::{self, Change},
+        once,
         regions::{self, Outage},
         sickness::{self, Sickness},
         splits::{self, Crash},
@@ -214,6 +215,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
     faults.extend(storage::draw(scene, faults.len() as u64 + 1));
     faults.extend(splits::draw(scene, faults.len() as u64 + 1));
     faults.extend(sickness::draw(scene, faults.len() as u64 + 1));
+    faults.extend(once::draw(scene, faults.len() as u64 + 1));
     faults
 }
 
@@ -300,7 +302,7 @@ mod tests {
                 let others: Vec<_> =
                     scene.faults.iter().filter(|fault| OF_NODES.iter().any(|(kind, _)| *kind == fault.what.kind())).collect();
                 assert!(others.windows(2).all(|two| two[0].at + two[0].lasts + Duration::from_millis(GENTLE_GAP_MS) <= two[1].at));
-                assert!(!scene.faults.iter().any(|fault| fault.what.kind().starts_with("worker")));
+                assert!(once::is_active(&scene) || !scene.faults.iter().any(|fault| fault.what.kind().starts_with("worker")));
             }
         }
     }

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::features::sets;
 use super::{
     features::{
-        Feature, Features, admin, formats::HiddenFormats, functions, once, restore::Restores, secure, settled, sickness, splits, triggers,
+        Feature, Features, admin, erasures, formats::HiddenFormats, functions, once, restore::Restores, secure, settled, sickness, splits,
+        triggers,
     },
     harvest::{self, ReplicaState},
     load::{crowd, random::Random, work},
@@ -189,8 +190,11 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     if scene.features.has(Feature::Secure) {
         outcome.seen.extend(admin::seen(&world)?);
     }
+    if erasures::is_active(&scene) {
+        outcome.seen.insert("erasures.done".to_owned(), story.look(|told| told.erasures_done));
+    }
     if once::is_active(&scene) {
-        outcome.violations.extend(once::judge(&evidence, &mut outcome.seen));
+        judged.add(once::judge(&evidence, &mut outcome.seen));
     }
     if scene.features.has(Feature::Policies) {
         let (result, denials) = invariants::i20_denied_steps::judge(&evidence);
@@ -260,7 +264,7 @@ fn describe(scene: &Scene) -> String {
         scene.snapshot_every,
         scene.sync_max,
         scene.latency_max,
-        if scene.gentle { ", short faults of nodes alone" } else { "" }
+        if scene.gentle && !once::is_active(scene) { ", short faults of nodes alone" } else { "" }
     )
 }
 

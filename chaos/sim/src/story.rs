@@ -32,6 +32,8 @@ pub(super) struct StoryContent {
     ended: BTreeMap<u64, String>,
     /// Number of hosts that have finished their load.
     pub(super) clients_done: u64,
+    /// How often a node has reported a finished erasure.
+    pub(super) erasures_done: u64,
 }
 
 /// Simulated time since the beginning.
@@ -111,6 +113,11 @@ impl Story {
     /// Records that a host has finished its load.
     pub(super) fn client_done(&self) {
         self.0.lock().clients_done += 1;
+    }
+
+    /// Records that so many nodes have finished an erasure.
+    pub(super) fn erased(&self, node_count: usize) {
+        self.0.lock().erasures_done += node_count as u64;
     }
 
     /// Gives read access to the record.

@@ -22,6 +22,7 @@ pub mod i19_backups;
 pub mod i20_denied_steps;
 pub mod i21_progress;
 pub mod i22_whole_commits;
+pub mod i23_at_most_once;
 
 use crate::findings::Invariant;
 

@@ -12,7 +12,7 @@
 //! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
-//! - `once`: the feature in which tasks of the load have `on_crash: fail`, and the check that none begins twice.
+//! - `once`: the feature in which tasks of the load have `on_crash: fail`, and their workers die or are cut off.
 //! - `stops`: the feature in which attempts of the load are ended from outside, are slow to stop, and are undone.
 //! - `early-purges`: logs are purged after each flush of the state, as under a heavy load, and by `erasures`.
 //! - `restarts`: the feature in which background tasks end during the faults.

@@ -1,14 +1,18 @@
-//! The feature in which tasks of the load have `on_crash: fail`, so they meet all faults of the seed.
+//! The feature in which tasks of the load have `on_crash: fail`. They meet all faults of the seed, and further faults of workers.
 //!
-//! None may be leased or begun twice. The invariant about compensations checks that an interrupted one counts as in doubt.
+//! I23 checks that none is repeated, and I7 that an interrupted one counts as in doubt.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, time::Duration};
 
-use quorus_check::record::Evidence;
+use quorus_chaos_base::random::Rng;
+use quorus_check::{InvariantResult, invariants::i23_at_most_once, record::Evidence};
 use quorus_sdk::{LedgerEvent, v1::EventType};
 
 use super::Feature;
-use crate::scene::Scene;
+use crate::{
+    plan::{FaultKind, Planned, QUIET_END},
+    scene::Scene,
+};
 
 /// The ids of these tasks. Their inputs plan no failures.
 const STEPS: [&str; 7] = ["item", "join", "slow", "first", "before", "reserve", "charge"];
@@ -27,19 +31,59 @@ pub(crate) fn steps(scene: &Scene, steps: &str) -> String {
     steps.split_inclusive('\n').map(line).collect()
 }
 
-/// Returns the violations.
-pub(crate) fn judge(evidence: &Evidence, seen: &mut BTreeMap<String, u64>) -> Vec<String> {
-    let is_once = |step: &str| step.rsplit('.').next().is_some_and(|id| STEPS.contains(&id));
-    let (mut begun, mut interrupted, mut violations) = (BTreeSet::new(), 0, Vec::new());
-    for entry in evidence.ledger.iter().filter(|entry| entry.event == LedgerEvent::Begin && is_once(&entry.step)) {
-        if !begun.insert((&entry.run_uid, &entry.step)) || entry.attempt > 1 {
-            violations.push(format!("once: step {} of {} began again, as attempt {}", entry.step, entry.run_id, entry.attempt));
-        }
+/// Draws faults that cost leases: the last worker is cut off for longer than a lease, and the others die again and again.
+/// These leases end before the load does, so the seed need not wait for them.
+pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
+    if !is_active(scene) {
+        return Vec::new();
     }
+    let mut dice = Rng::for_purpose(scene.seed, "once");
+    let (mut faults, mut at) = (Vec::new(), Duration::from_secs(5));
+    let cut = scene.lease + Duration::from_secs(5);
+    for id in first.. {
+        at += Duration::from_millis(dice.between(4_000, 9_000));
+        if at + cut + QUIET_END > scene.turmoil {
+            break;
+        }
+        let (lasts, what) = if id == first + 1 {
+            (cut, FaultKind::WorkerCut(scene.workers))
+        } else {
+            (Duration::from_millis(dice.between(200, 1_000)), FaultKind::WorkerKill(dice.between(1, scene.workers - 1)))
+        };
+        faults.push(Planned { id, at, lasts, what });
+    }
+    faults
+}
+
+fn is_once(step: &str) -> bool {
+    step.rsplit('.').next().is_some_and(|id| STEPS.contains(&id))
+}
+
+/// Judges these tasks, and counts how many began and how many were interrupted.
+pub(crate) fn judge(evidence: &Evidence, seen: &mut BTreeMap<String, u64>) -> InvariantResult {
+    let begun = evidence.ledger.iter().filter(|entry| entry.event == LedgerEvent::Begin && is_once(&entry.step)).count();
+    let mut interrupted = 0;
     for run in evidence.histories().values() {
         let ends = run.events.iter().filter(|event| event.r#type() == EventType::StepEnded && is_once(&event.step));
         interrupted += ends.filter(|end| end.failure.as_ref().is_some_and(|failure| failure.r#type == "QuorusInterrupted")).count();
     }
-    seen.extend([("once.begun".to_owned(), begun.len() as u64), ("once.interrupted".to_owned(), interrupted as u64)]);
-    violations
+    seen.extend([("once.begun".to_owned(), begun as u64), ("once.interrupted".to_owned(), interrupted as u64)]);
+    i23_at_most_once::judge(evidence, is_once)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workers_lose_leases_in_each_seed_and_the_other_faults_stay() {
+        // None of these seeds begins with the first format, which the feature would change.
+        for seed in 31..=44 {
+            let faults = |features: &str| Scene::with(seed, Duration::from_secs(120), features.parse().unwrap()).faults;
+            let (plain, with) = (faults(""), faults("once"));
+            assert!(with.starts_with(&plain), "seed {seed}");
+            let count = |kind: &str| with[plain.len()..].iter().filter(|fault| fault.what.kind() == kind).count();
+            assert!(count("worker-kill") >= 7 && count("worker-cut") == 1, "seed {seed}");
+        }
+    }
 }
