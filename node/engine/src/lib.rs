@@ -55,7 +55,9 @@ pub use payload::*;
 pub use plan::*;
 pub use policy::*;
 pub use repairs::{FailureKey, RecordedRepair};
-pub use run::{Audience, Captions, KeySeed, NextState, OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, Owed, Progress, Run, goes_forward, open_bytes};
+pub use run::{
+    Audience, Captions, KeySeed, KindName, NextState, OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, Owed, Progress, Run, goes_forward, open_bytes,
+};
 pub use state::*;
 pub use usage::*;
 pub use zone::{Period, Zone};

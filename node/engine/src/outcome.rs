@@ -59,18 +59,3 @@ pub enum OutcomeKind {
     /// The function waits.
     Suspended,
 }
-
-impl OutcomeKind {
-    /// The name of the outcome that users see.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::TimedOut => "timed_out",
-            Self::Abandoned => "abandoned",
-            Self::Released => "released",
-            Self::Suspended => "suspended",
-            Self::Cancelled => "cancelled",
-        }
-    }
-}

@@ -183,9 +183,7 @@ fn hint(error: &Error) -> &'static str {
         (_, "SECRET_NOT_FOUND") => "see `quorus secrets list`",
         (_, "RUN_EXISTS") => "choose another --id, or say what to do with --on-conflict or --on-reuse",
         // If schedules or triggers use the workflow, the message has the remedy.
-        (Error::Api(api), "WORKFLOW_IN_USE") if api.message.contains("by runs") => {
-            "wait for the runs or cancel them, see `quorus runs list`"
-        }
+        (_, "WORKFLOW_IN_USE") => "wait for the runs or cancel them, see `quorus runs list`",
         (_, "OWNED_BY_OTHER_SET") => "remove it from your files, or from those of the other set and then take it with --take-over",
         (_, "TOO_MANY_DELETIONS") => "the set has changed meanwhile; repeat the command to see the new plan",
         (_, "RUN_ENDED") => "see `quorus runs describe`",

@@ -9,6 +9,7 @@ use std::{
 
 use clap::ValueEnum;
 use quorus_client::v1::{PlanWorkflowResponse, PlannedStep};
+use quorus_engine::KindName;
 
 use crate::cli::output::text::cut;
 
@@ -128,9 +129,9 @@ impl<'p> Scopes<'p> {
                     self.mermaid_scope(text, &step.step, depth + 1);
                     let _ = writeln!(text, "{pad}end");
                 } else {
-                    let (open, close) = match step.kind.as_str() {
-                        "approval" | "signal" => ("([", "])"),
-                        "gate" | "fail" => ("{{", "}}"),
+                    let (open, close) = match KindName::from_name(&step.kind) {
+                        Some(KindName::Approval | KindName::Signal) => ("([", "])"),
+                        Some(KindName::Gate | KindName::Fail) => ("{{", "}}"),
                         _ => ("[", "]"),
                     };
                     let _ = writeln!(text, "{pad}{id}{open}\"{label}\"{close}");
@@ -279,7 +280,7 @@ impl<'p> Scopes<'p> {
 }
 
 fn kind(step: &PlannedStep) -> String {
-    if step.kind == "task" { format!("{} on {}", step.task_type, step.queue) } else { step.kind.clone() }
+    if step.kind == KindName::Task { format!("{} on {}", step.task_type, step.queue) } else { step.kind.clone() }
 }
 
 /// An id for Mermaid. It allows few characters in ids and has reserved words, so the id gets a

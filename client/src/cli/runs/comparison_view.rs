@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorus_client::v1::{Baseline, ExplainRunResponse, Precedents, Remedy, Run, RunStatus, UsualDuration};
+use quorus_engine::Repair;
 
 use crate::cli::output::{
     escape,
@@ -77,9 +78,9 @@ fn precedents(found: &Precedents) -> Vec<String> {
 
 fn remedy(remedy: &Remedy) -> String {
     let migrate = if remedy.after_migration { "migrate and " } else { "" };
-    let step = match (remedy.repair.as_str(), remedy.step.as_str()) {
+    let step = match (Repair::from_name(&remedy.repair), remedy.step.as_str()) {
         (_, "") => String::new(),
-        ("restart", step) => format!(" from {step}"),
+        (Some(Repair::RestartFrom), step) => format!(" from {step}"),
         (_, step) => format!(" of {step}"),
     };
     let times = plural(usize::try_from(remedy.tried).unwrap_or(usize::MAX), "time");

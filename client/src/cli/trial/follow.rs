@@ -10,6 +10,7 @@ use quorus_client::{
     Client,
     v1::{self, EventType},
 };
+use quorus_engine::OutcomeKind;
 use quorus_spec::text::named;
 
 use crate::cli::{
@@ -168,7 +169,7 @@ impl Followed {
 /// False for events whose neighbours say the same.
 fn is_shown(event: &v1::HistoryEvent) -> bool {
     match event.r#type() {
-        EventType::AttemptEnded => event.outcome != "succeeded",
+        EventType::AttemptEnded => event.outcome != OutcomeKind::Succeeded,
         EventType::ChildStarted | EventType::ChildEnded | EventType::ParentNotified => false,
         _ => true,
     }

@@ -147,7 +147,7 @@ impl LifecycleService for Api {
         }
         let command = |message: &v1::AnnotateRunRequest| Command::Annotate {
             principal: from_proto::principal(message.principal.clone()),
-            text: message.text.clone(),
+            text: quorus_node_service::remark_note(&message.text),
             incident: message.incident,
         };
         change_once(&self.context, request, command, |run| v1::AnnotateRunResponse { run }).await

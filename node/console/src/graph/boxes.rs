@@ -1,6 +1,7 @@
 //! The markup of the boxes. `graph-draw.js` reads their `data-` attributes.
 
 use maud::{Markup, html};
+use quorus_engine::KindName;
 use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
 use quorus_spec::{states::Settled, text};
 
@@ -125,7 +126,7 @@ impl<'d> Drawing<'d> {
     fn head(&self, step: &PlannedStep, Facts { path, state, look }: &Facts<'_>) -> Markup {
         let child = state.and_then(|state| state.child.as_ref());
         let kind = match self.run.as_ref().zip(*state) {
-            _ if step.kind == "task" => step.task_type.as_str(),
+            _ if step.kind == KindName::Task => step.task_type.as_str(),
             Some((run, state)) if text::is_copied(run.progress.run, state) => text::step_kind(run.progress.run, state),
             _ => step.kind.as_str(),
         };
@@ -191,7 +192,7 @@ impl<'d> Drawing<'d> {
         }
         let path = format!("{item}{}", step.step);
         let key = format!("{}{path}", run.keys);
-        let is_group = step.kind == "group";
+        let is_group = step.kind == KindName::Group;
         let is_open = if is_group { run.opened.has_group(&key, self.outline) } else { run.opened.has(&key) };
         let toggle = html! {
             a class="graph-side" id={ "toggle-" (key) } href=(run.opened.with(run.page, &key, !is_open).link("run")) data-swap data-toggle
@@ -218,12 +219,12 @@ impl<'d> Drawing<'d> {
         let begin = format!("{path}[");
         let selected =
             run.selected.strip_prefix(&begin).and_then(|rest| rest.split_once(']')).map(|(position, _)| format!("{begin}{position}]"));
-        let listed = run.progress.beginning_with(&begin).filter(|item| item.parent == path && item.kind == "item");
+        let listed = run.progress.beginning_with(&begin).filter(|item| item.parent == path && item.kind == KindName::Item);
         let chosen = items::for_box(first, listed, selected.as_deref().unwrap_or_default());
         let state = run.progress.state(path);
         let total = state.and_then(|state| state.scope.as_ref()).map_or(0, |scope| scope.total as usize).max(chosen.len());
         let name = |path: &str| chosen.iter().find(|item| item.step == path).map_or(path, |item| items::name(item)).to_owned();
-        let noun = if step.kind == "repeat" { "iteration" } else { "item" };
+        let noun = if step.kind == KindName::Repeat { "iteration" } else { "item" };
         let grid = html! {
             @if total > 0 {
                 div class="graph-items" {
@@ -309,18 +310,18 @@ fn child_link(run: &Shown<'_>, state: Option<&StepState>) -> Markup {
 
 /// The icon of a step that has no state.
 fn symbol(kind: &str) -> &'static str {
-    match kind {
-        "approval" => "approval",
-        "wait" => "waiting",
-        "signal" => "inbox",
-        "gate" => "shield",
-        "group" => "layers",
-        "for_each" => "list",
-        "repeat" => "retry",
-        "workflow" => "workflow",
-        "http" | "emit" => "nodes",
-        "set" => "code",
-        "fail" => "close",
+    match KindName::from_name(kind) {
+        Some(KindName::Approval) => "approval",
+        Some(KindName::Wait) => "waiting",
+        Some(KindName::Signal) => "inbox",
+        Some(KindName::Gate) => "shield",
+        Some(KindName::Group) => "layers",
+        Some(KindName::ForEach) => "list",
+        Some(KindName::Repeat) => "retry",
+        Some(KindName::Workflow) => "workflow",
+        Some(KindName::Http | KindName::Emit) => "nodes",
+        Some(KindName::Set) => "code",
+        Some(KindName::Fail) => "close",
         _ => "play",
     }
 }

@@ -1,5 +1,6 @@
 //! How the state of a step looks, in all views. Its words are those of the command line.
 
+use quorus_engine::KindName;
 use quorus_proto::v1::{StepState, StepStatus};
 use quorus_spec::states::{self, Rollback, Settled, has_begun};
 
@@ -27,7 +28,7 @@ impl Look {
             (StepStatus::Failed, ..) => Tone::Bad,
             (_, _, Some((tone, _))) => tone,
             (StepStatus::Succeeded, None, _) if has_failures => Tone::Unsure,
-            (StepStatus::Awaiting, ..) if state.kind == "approval" => Tone::Approval,
+            (StepStatus::Awaiting, ..) if state.kind == KindName::Approval => Tone::Approval,
             (StepStatus::Cancelled, ..) if !has_begun(state) => Tone::Pending,
             (status, ..) => step_tone(status),
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::expr::{Expression, Root, Template};
 use crate::plan::Problem;
-use crate::{Budget, ErrorMatch, Expect, Millis, OnConflict, OnFailure, OnItemFailure, OnParentClose, RunOn, StepId};
+use crate::{Budget, ErrorMatch, Expect, KindName, Millis, OnConflict, OnFailure, OnItemFailure, OnParentClose, RunOn, StepId};
 
 use super::{PlannedTask, RetryPolicy};
 
@@ -285,16 +285,16 @@ impl PlannedKind {
     /// The name of the kind in definitions.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Task(task) => task.builtin.map_or("task", super::BuiltIn::kind),
-            Self::Wait(_) => "wait",
-            Self::Set(_) => "set",
-            Self::Signal(_) => "signal",
-            Self::Approval(_) => "approval",
-            Self::Group(_) => "group",
-            Self::ForEach(_) => "for_each",
-            Self::Repeat(_) => "repeat",
-            Self::Workflow(_) => "workflow",
-            Self::Fail(_) => "fail",
+            Self::Task(task) => task.builtin.map_or(KindName::Task.name(), super::BuiltIn::kind),
+            Self::Wait(_) => KindName::Wait.name(),
+            Self::Set(_) => KindName::Set.name(),
+            Self::Signal(_) => KindName::Signal.name(),
+            Self::Approval(_) => KindName::Approval.name(),
+            Self::Group(_) => KindName::Group.name(),
+            Self::ForEach(_) => KindName::ForEach.name(),
+            Self::Repeat(_) => KindName::Repeat.name(),
+            Self::Workflow(_) => KindName::Workflow.name(),
+            Self::Fail(_) => KindName::Fail.name(),
         }
     }
 

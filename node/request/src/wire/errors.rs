@@ -208,6 +208,11 @@ pub fn with_remedy(error: &Status) -> Status {
     details::with_entry(error, quorus_proto::HAS_REMEDY_DETAIL, "true")
 }
 
+/// True for an error that [`with_remedy`] has marked.
+pub fn has_remedy(error: &Status) -> bool {
+    error.get_details_error_info().is_some_and(|info| info.metadata.contains_key(quorus_proto::HAS_REMEDY_DETAIL))
+}
+
 /// Builds the error for an approver whose request has none of the roles that the step wants.
 pub fn lacks_role(message: String) -> Status {
     details::with_entry(&status(Code::PermissionDenied, reason::NOT_AN_APPROVER, message), quorus_proto::LACKS_ROLE_DETAIL, "true")

@@ -1,6 +1,6 @@
 //! Converts history events to messages for clients.
 
-use quorus_engine::{AttentionCause, Event, EventKind, Outcome, Repair, StepId};
+use quorus_engine::{AttentionCause, Event, EventKind, Outcome, StepId};
 use quorus_proto::v1::{self, EventType};
 
 use super::to_proto::{failure, payload, phase_name, principal, run_status, skip_cause, step_status, time};
@@ -234,7 +234,7 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         }
         EventKind::Repaired { repair, step, principal: who, reason, overrides, addresses: _ } => {
             wire.r#type = EventType::Repaired.into();
-            wire.repair = repair_name(*repair).to_owned();
+            wire.repair = repair.name().to_owned();
             wire.step = step.as_ref().map(StepId::to_string).unwrap_or_default();
             wire.principal = Some(principal(who));
             wire.reason = reason.clone();
@@ -290,16 +290,6 @@ pub fn attention_cause(cause: AttentionCause) -> &'static str {
         AttentionCause::NoReturn => "point_of_no_return",
         AttentionCause::CompensationFailed => "compensation_failed",
         AttentionCause::CompensationTimeout => "compensation_timeout",
-    }
-}
-
-pub(super) fn repair_name(repair: Repair) -> &'static str {
-    match repair {
-        Repair::Retry => "retry",
-        Repair::RestartFrom => "restart",
-        Repair::Skip => "skip",
-        Repair::Compensate => "compensate",
-        Repair::Migrate => "migrate",
     }
 }
 

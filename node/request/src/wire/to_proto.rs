@@ -169,7 +169,7 @@ pub fn unread(signals: &BTreeMap<SignalKey, SignalState>) -> Vec<v1::UnreadSigna
 /// Converts a repair that the head of a run keeps.
 fn repair(repair: &RecordedRepair) -> v1::RunRepair {
     v1::RunRepair {
-        repair: super::history_event::repair_name(repair.repair).to_owned(),
+        repair: repair.repair.name().to_owned(),
         step: repair.step.as_ref().map(ToString::to_string).unwrap_or_default(),
         failure_type: repair.failure.kind.clone(),
         failed_step: repair.failure.step.clone(),

@@ -5,7 +5,7 @@ mod tests;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorus_engine::{FailureKey, Millis, StepId, Timestamp, failed_step, failure_type};
+use quorus_engine::{FailureKey, Millis, Repair, StepId, Timestamp, failed_step, failure_type};
 use quorus_node_request::wire::from_proto;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_spec::text::{namespace_option, shell_word};
@@ -51,12 +51,13 @@ fn remedies<'a>(runs: impl Iterator<Item = &'a v1::Run>, key: &FailureKey) -> Ve
     for run in runs {
         for (position, repair) in run.repairs.iter().enumerate() {
             // A compensation gives the run up, and a migration only prepares the next repair.
-            let continues = matches!(repair.repair.as_str(), "retry" | "restart" | "skip");
+            let continues = matches!(Repair::from_name(&repair.repair), Some(Repair::Retry | Repair::RestartFrom | Repair::Skip));
             let Some(helped) = has_helped(run, position, key).filter(|_| continues && addresses(repair, key)) else { continue };
-            let after_migration = run.repairs[..position].last().is_some_and(|before| before.repair == "migrate" && addresses(before, key));
+            let after_migration =
+                run.repairs[..position].last().is_some_and(|before| before.repair == Repair::Migrate && addresses(before, key));
             let step = StepId::from(repair.step.as_str()).planned().to_owned();
             // A policy judges the same step in the same way. If a repetition passed, an override or a changed policy has helped.
-            if key.kind == failure_type::POLICY_DENIED && repair.repair == "retry" && !after_migration {
+            if key.kind == failure_type::POLICY_DENIED && repair.repair == Repair::Retry && !after_migration {
                 continue;
             }
             let remedy = by_kind.entry((repair.repair.clone(), step.clone(), after_migration)).or_insert_with(|| v1::Remedy {
@@ -97,10 +98,12 @@ fn command(run: &v1::Run, remedy: &v1::Remedy) -> Option<String> {
         let named = StepId::from(remedy.last.as_ref()?.step.as_str());
         if named.is_plain() { Some(named) } else { failed.filter(|failed| failed.planned() == remedy.step) }
     };
-    let repair = match (remedy.repair.as_str(), run.status()) {
-        ("retry", RunStatus::Failed | RunStatus::NeedsAttention) => format!("retry {place}"),
-        ("restart", RunStatus::Failed | RunStatus::NeedsAttention) => format!("restart {place} --from {}", shell_word(step()?.as_str())),
-        ("skip", RunStatus::NeedsAttention) => format!("skip {place} {}", shell_word(step()?.as_str())),
+    let repair = match (Repair::from_name(&remedy.repair), run.status()) {
+        (Some(Repair::Retry), RunStatus::Failed | RunStatus::NeedsAttention) => format!("retry {place}"),
+        (Some(Repair::RestartFrom), RunStatus::Failed | RunStatus::NeedsAttention) => {
+            format!("restart {place} --from {}", shell_word(step()?.as_str()))
+        }
+        (Some(Repair::Skip), RunStatus::NeedsAttention) => format!("skip {place} {}", shell_word(step()?.as_str())),
         _ => return None,
     };
     let migrate = if remedy.after_migration { format!("quorus runs migrate {place} && ") } else { String::new() };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorus_engine::OutcomeKind;
 use quorus_proto::v1::{EventType, HistoryEvent, PolicyViolation, RunCounts, StepStatus};
 use serde_json::Value;
 
@@ -32,7 +33,11 @@ impl EventCounter {
                 self.denied = Some(event.step.clone());
             }
             EventType::StepEnded => self.counts.denied_steps += u64::from(self.denied.take_if(|step| *step == event.step).is_some()),
-            EventType::AttemptEnded if matches!(event.outcome.as_str(), "abandoned" | "released") => self.counts.preemptions += 1,
+            EventType::AttemptEnded
+                if matches!(OutcomeKind::from_name(&event.outcome), Some(OutcomeKind::Abandoned | OutcomeKind::Released)) =>
+            {
+                self.counts.preemptions += 1
+            }
             EventType::Repaired => self.counts.repairs += 1,
             _ => {}
         }

@@ -110,15 +110,17 @@ fn planned(change: &v1::DefinitionChange) -> Result<(Name, Change, u64), Failure
 
 /// Why the cluster refuses a change. A deletion has no `resource`.
 fn refusal(change: &v1::DefinitionChange, resource: Option<&Resource>) -> Option<Failure> {
-    let v1::DefinitionRefusal { code, reason, message } = change.refusal.clone()?;
-    let has_open_runs = reason == "WORKFLOW_IN_USE" && message.contains("by runs");
+    let v1::DefinitionRefusal { code, reason, message, has_remedy } = change.refusal.clone()?;
+    let is_in_use = reason == "WORKFLOW_IN_USE";
+    // Nodes before 0.5.0 send only the sentence.
+    let has_remedy = has_remedy.unwrap_or_else(|| !message.contains("by runs"));
     let error = ApiError { reason, ..tonic::Status::new(code.into(), message).into() };
     let what = format!("{} {}", change.kind.to_lowercase(), change.name);
     let failure = Failure::from(Error::Api(error.into()));
     Some(match resource {
         Some(resource) => failure.within(&format!("{}: {what}", resource.source())),
-        None if has_open_runs => failure.hint("wait for the runs or cancel them, or apply the other changes now with --keep-in-use"),
-        None if failure.text().contains("can't be deleted") => failure,
+        None if is_in_use && has_remedy => failure.hint(""),
+        None if is_in_use => failure.hint("wait for the runs or cancel them, or apply the other changes now with --keep-in-use"),
         None => failure.within(&format!("{what} can't be deleted")),
     })
 }

@@ -8,7 +8,7 @@ use quorus_client::{
     Client,
     v1::{CompensationState, Decision, GetWorkflowRequest, PlannedStep, Run, RunBudget, RunStatus, StepState, StepStatus},
 };
-use quorus_engine::{UNITS_MAX, failed_step};
+use quorus_engine::{KindName, UNITS_MAX, failed_step};
 use quorus_spec::{
     states::{self, Items, Rollback, Settled},
     text::{approvals, person, step_kind, tree},
@@ -70,7 +70,7 @@ pub(super) fn step_state(step: &StepState, rollback: Rollback) -> String {
 
 /// Names the run that has redriven an item, or is to. Empty if there is none.
 pub(super) fn redrive(item: &StepState) -> String {
-    match item.repair.as_deref().filter(|repair| item.kind == "item" && !repair.redrive_run_id.is_empty()) {
+    match item.repair.as_deref().filter(|repair| item.kind == KindName::Item && !repair.redrive_run_id.is_empty()) {
         Some(repair) if repair.redriven => format!("by run {}", repair.redrive_run_id),
         Some(repair) => format!("run {} has not succeeded", repair.redrive_run_id),
         None => String::new(),
@@ -222,7 +222,7 @@ fn detail(run: &Run, step: &StepState) -> String {
     add(scope(run, step));
     match step.compensation() {
         CompensationState::Unspecified => {}
-        CompensationState::Completed if step.kind == "item" => add("rolled back".to_owned()),
+        CompensationState::Completed if step.kind == KindName::Item => add("rolled back".to_owned()),
         CompensationState::Completed if remains => add("compensation skipped".to_owned()),
         state => add(format!("compensation {}", lifecycle_view::compensation(state))),
     }

@@ -1,5 +1,6 @@
 //! The text of a report. Every text that people or workers have chosen passes `markdown.rs`.
 
+use quorus_engine::KindName;
 use quorus_spec::states::run_status;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,7 +173,7 @@ fn remaining(run: &v1::Run) -> Vec<String> {
     let has_acted = |state: &v1::StepState| {
         state.status() == StepStatus::Succeeded
             && state.role.is_empty()
-            && matches!(state.kind.as_str(), "task" | "http" | "emit" | "workflow")
+            && matches!(KindName::from_name(&state.kind), Some(KindName::Task | KindName::Http | KindName::Emit | KindName::Workflow))
     };
     let others = run.steps.iter().filter(|state| has_acted(state) && !is_covered(state));
     not_undone.chain(others.map(|state| entry(&state.step, "was executed, and has no compensation"))).collect()

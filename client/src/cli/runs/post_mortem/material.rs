@@ -9,6 +9,7 @@ use quorus_client::{
     Client, Error,
     v1::{self, EventType, RunStatus},
 };
+use quorus_engine::OutcomeKind;
 
 use crate::cli::{base::Failure, output::text, runs::select::Pages};
 
@@ -213,7 +214,7 @@ async fn history(client: &Client, run: &RunName) -> Result<Vec<Event>, Error> {
 /// False for events that only tell how the engine works, or that the next event repeats.
 fn matters(event: &v1::HistoryEvent) -> bool {
     match event.r#type() {
-        EventType::AttemptEnded => !matches!(event.outcome.as_str(), "succeeded" | "suspended"),
+        EventType::AttemptEnded => !matches!(OutcomeKind::from_name(&event.outcome), Some(OutcomeKind::Succeeded | OutcomeKind::Suspended)),
         EventType::PhaseChanged => event.step.is_empty(),
         EventType::StepQueued
         | EventType::StepCheckpointed

@@ -279,7 +279,8 @@ impl Judgement {
                 Ok(warnings) => change.warnings = warnings,
                 Err(status) => {
                     let (code, reason) = (status.code().into(), errors::reason_of(&status).unwrap_or_default());
-                    change.refusal = Some(v1::DefinitionRefusal { code, reason, message: status.message().to_owned() });
+                    let has_remedy = Some(errors::has_remedy(&status));
+                    change.refusal = Some(v1::DefinitionRefusal { code, reason, message: status.message().to_owned(), has_remedy });
                 }
             }
             share.problems(&mut change.warnings);

@@ -3,7 +3,7 @@
 
 mod whole_run;
 
-use quorus_engine::Suspension;
+use quorus_engine::{KindName, Suspension};
 use quorus_node_leader::dispatch::with_journal;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,7 +76,7 @@ fn explanation(
         whole_run::reasons(context, shard, plan, run, &summary, &|id| captions.item_name(id.as_str()))
     })?;
     let (run_reasons, run_reason_parts) = reasons.into_iter().map(|reason| (reason.sentence, reason.parts)).unzip();
-    let asks = |reason: &&mut v1::WaitingReason| reason.kind == "approval" && reason.status() == v1::StepStatus::Awaiting;
+    let asks = |reason: &&mut v1::WaitingReason| reason.kind == KindName::Approval && reason.status() == v1::StepStatus::Awaiting;
     waiting.iter_mut().filter(asks).for_each(|asks| asks.reason = vouching::missing(context, &asks.reason));
     // The failure of the run may have details of up to 2 MiB.
     size_limit.half().run(&mut summary);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorus_engine::{OnItemFailure, Plan, PlannedKind, StepId};
+use quorus_engine::{KindName, OnItemFailure, Plan, PlannedKind, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use quorus_spec::{states::Settled, text};
 
@@ -106,7 +106,7 @@ impl Subject<'_> {
         let stuck = |state: &StepState| match state.step.strip_suffix(":compensate") {
             Some(step) => self.is_stuck(state).then(|| text::named(step, &state.item_name)),
             None => {
-                let has_failed = state.kind != "item" && state.compensation() == CompensationState::Incomplete;
+                let has_failed = state.kind != KindName::Item && state.compensation() == CompensationState::Incomplete;
                 (has_failed && self.needs_attention()).then(|| text::named(&state.step, &state.item_name))
             }
         };

@@ -1,5 +1,6 @@
 //! Reads what needs a person in one namespace.
 
+use quorus_engine::Repair;
 use quorus_node_request::labels;
 use quorus_proto::v1::{self, RunStatus};
 use tokio::time::{Instant, timeout_at};
@@ -119,7 +120,7 @@ impl LastRuns {
 
 /// True if the run has failed, also if a retry has failed again. A person who has compensated it has dealt with it.
 fn is_unrepaired(run: &v1::Run) -> bool {
-    run.status() == RunStatus::Failed && run.repairs.last().is_none_or(|repair| repair.repair != "compensate")
+    run.status() == RunStatus::Failed && run.repairs.last().is_none_or(|repair| repair.repair != Repair::Compensate)
 }
 
 pub(super) fn schedule_name(state: &v1::ScheduleState) -> &str {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use maud::{Markup, html};
+use quorus_engine::Repair;
 use quorus_proto::v1::{self, Baseline, ExplainRunResponse, Precedents, Remedy, RunStatus, UsualDuration};
 use quorus_spec::text;
 
@@ -93,7 +94,7 @@ fn remedy(params: &Params, remedy: &Remedy) -> Markup {
     let migrate = if remedy.after_migration { "migrate and " } else { "" };
     html! {
         strong { (capital(&format!("{migrate}{}", remedy.repair))) }
-        @if !remedy.step.is_empty() { (if remedy.repair == "restart" { " from " } else { " of " }) code { (remedy.step) } }
+        @if !remedy.step.is_empty() { (if remedy.repair == Repair::RestartFrom { " from " } else { " of " }) code { (remedy.step) } }
         " helped " a href=(params.to_run(&remedy.last_run_id, "").link("run")) title="open the run of the last repair" {
             (remedy.helped) " of " (text::plural(remedy.tried as usize, "time"))
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use quorus_engine::KindName;
 use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
 use quorus_spec::{
     states::{self, asks_people},
@@ -142,7 +143,7 @@ pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> 
 fn is_held_up(waiting: &v1::WaitingReason) -> bool {
     match waiting.status() {
         StepStatus::Pending => false,
-        StepStatus::Running => waiting.kind == "workflow",
+        StepStatus::Running => waiting.kind == KindName::Workflow,
         // What follows the name of the worker says that it does not answer, or what a gate has measured.
         StepStatus::Leased => waiting.reason.contains([',', ';']),
         _ => true,
@@ -152,7 +153,7 @@ fn is_held_up(waiting: &v1::WaitingReason) -> bool {
 /// What each step waits for.
 pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse, may_approve: bool) -> Markup {
     let row = |waiting: &v1::WaitingReason| {
-        let asks_people = waiting.kind == "approval" && waiting.status() == StepStatus::Awaiting;
+        let asks_people = waiting.kind == KindName::Approval && waiting.status() == StepStatus::Awaiting;
         let approval = of_run(params).with("step", &waiting.step).link("approval");
         vec![
             html! { a data-swap href=(to_step(params, &waiting.step)) { (text::named(&waiting.step, &waiting.item_name)) } },

@@ -3,7 +3,7 @@
 //! The parameter `items` names the step. `state` and `name` filter its items, and `from` is the first position.
 
 use maud::{Markup, html};
-use quorus_engine::failed_step;
+use quorus_engine::{KindName, failed_step};
 use quorus_proto::v1::{self, StepState};
 use quorus_spec::{states::Items, text};
 
@@ -116,7 +116,8 @@ fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::Lis
 
 /// The first failed items with their failures, on whichever page they are.
 fn failures(params: &Params, run: &v1::Run, state: Option<&StepState>) -> Markup {
-    let is_failed = |item: &&StepState| item.kind == "item" && item.parent == params.get("items") && items::class_of(item) == "failed";
+    let is_failed =
+        |item: &&StepState| item.kind == KindName::Item && item.parent == params.get("items") && items::class_of(item) == "failed";
     let failed: Vec<&StepState> = run.steps.iter().filter(is_failed).take(FAILURES).collect();
     let more = state.map_or(0, |state| (Items::of(run, state).failed as usize).saturating_sub(failed.len()));
     html! {

@@ -1,7 +1,7 @@
 //! The panel of the selected step: its state, what was executed, and one of the sections of `sections.rs`.
 
 use maud::{Markup, html};
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{self, ExplainRunResponse, StepState, StepStatus};
 use quorus_spec::{
     states::{Settled, asks_people},
@@ -152,7 +152,7 @@ fn layout(head: &Markup, tabs: &Markup, tools: &Markup, body: &Markup) -> Markup
 
 /// True if a worker or a node has executed the step, so that it has attempts and can have a log.
 pub(super) fn is_executed(step: &StepState) -> bool {
-    step.attempt > 0 && step.scope.is_none() && (step.child.is_none() || step.journal.is_some()) && step.kind != "item"
+    step.attempt > 0 && step.scope.is_none() && (step.child.is_none() || step.journal.is_some()) && step.kind != KindName::Item
 }
 
 fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, buttons: &Markup) -> Markup {
@@ -182,7 +182,7 @@ fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, butto
             }
         }
         @for note in notes(context, selected, rollbacks) { p class="step-note" { (note) } }
-        @if selected.in_item.len() > usize::from(step.kind != "item") {
+        @if selected.in_item.len() > usize::from(step.kind != KindName::Item) {
             nav class="actions" aria-label="Steps of the item" {
                 @for inner in &selected.in_item {
                     @let tone = rollbacks.look(inner).tone;

@@ -1,6 +1,6 @@
 //! Decides which step the panel shows, and reads it.
 
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use quorus_spec::states::asks_people;
 use tonic::{Code, Status};
@@ -24,7 +24,7 @@ pub(super) fn default(run: &v1::Run) -> Option<&StepState> {
         _ => 3,
     };
     let last = |is_wanted: fn(&StepState) -> bool| {
-        let own = run.steps.iter().filter(|step| step.role.is_empty() && step.kind != "group" && !step.step.contains('['));
+        let own = run.steps.iter().filter(|step| step.role.is_empty() && step.kind != KindName::Group && !step.step.contains('['));
         own.filter(|step| is_wanted(step)).max_by_key(|step| order(step.ended_at))
     };
     stuck
@@ -91,7 +91,7 @@ impl Selected {
 
     /// The step whose command, attempts and log are shown. An item has none itself, so one of its steps stands for it.
     pub(super) fn worker_step(&self) -> &StepState {
-        let executed = || self.in_item.iter().rev().filter(|step| self.step.kind == "item" && step.attempt > 0);
+        let executed = || self.in_item.iter().rev().filter(|step| self.step.kind == KindName::Item && step.attempt > 0);
         executed().find(|step| step.status() != StepStatus::Succeeded).or(executed().next()).unwrap_or(&self.step)
     }
 }

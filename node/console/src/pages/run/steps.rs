@@ -1,6 +1,7 @@
 //! The tab with the steps of a run: a table in the order of the plan.
 
 use maud::{Markup, html};
+use quorus_engine::KindName;
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::{
     states::{Items, Settled},
@@ -91,7 +92,7 @@ fn detail(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
     let failure = || {
         html! { @if let Some(failure) = &step.failure { (failure.r#type) " " bdi { (text::brief(&message(step, failure), DETAIL_MAX)) } } }
     };
-    if step.scope.is_some() && step.kind != "item" {
+    if step.scope.is_some() && step.kind != KindName::Item {
         let counts = counts(run, step);
         return if is_loop(&step.kind) {
             html! { a data-swap href=(to_items(params, &step.step)) { (counts) } }
@@ -99,7 +100,7 @@ fn detail(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
             counts
         };
     }
-    if step.kind == "item" && step.repair.is_some() {
+    if step.kind == KindName::Item && step.repair.is_some() {
         return repair(params, step);
     }
     if let Some(child) = &step.child {

@@ -1,7 +1,7 @@
 //! Says in one sentence what has happened to a run, and adds what else the cluster knows about it.
 
 use maud::{Markup, html};
-use quorus_engine::{failed_step, message_of_child};
+use quorus_engine::{KindName, failed_step, message_of_child};
 use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
 use quorus_spec::{
     states::{Items, asks_people},
@@ -39,7 +39,7 @@ pub(super) fn tolerant_loops(run: &v1::Run) -> impl Iterator<Item = &StepState> 
 pub(super) fn active(run: &v1::Run) -> impl Iterator<Item = &StepState> {
     use StepStatus::{Awaiting, BackingOff, Leased, Queued, Running, Waiting};
     let is_open = |step: &StepState| matches!(step.status(), Awaiting | BackingOff | Leased | Queued | Running | Waiting);
-    run.steps.iter().filter(move |step| is_open(step) && step.kind != "group" && step.role != "guard" && !step.step.contains('['))
+    run.steps.iter().filter(move |step| is_open(step) && step.kind != KindName::Group && step.role != "guard" && !step.step.contains('['))
 }
 
 /// The reasons in an explanation. A leader of an older version sends only their sentences.
@@ -143,7 +143,7 @@ impl Story<'_> {
     fn with_counts(&self, step: &StepState) -> Markup {
         html! {
             (self.link(step))
-            @if let Some(scope) = step.scope.as_ref().filter(|_| step.kind == "for_each") {
+            @if let Some(scope) = step.scope.as_ref().filter(|_| step.kind == KindName::ForEach) {
                 " (" (scope.succeeded) " of " (scope.total) " items done" @if scope.failed > 0 { ", " (scope.failed) " failed" } ")"
             }
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
-use quorus_engine::failed_step;
+use quorus_engine::{KindName, failed_step};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepStatus};
 use quorus_spec::text;
 
@@ -216,7 +216,7 @@ fn approval(run: &v1::Run, waits: &Waits) -> Option<(String, String)> {
 fn wait(explained: &v1::ExplainRunResponse) -> Option<(String, String)> {
     // Groups and loops only wait for the steps in them.
     let is_own = |reason: &&v1::WaitingReason| match reason.status() {
-        StepStatus::Running => reason.kind == "workflow",
+        StepStatus::Running => reason.kind == KindName::Workflow,
         status => status != StepStatus::Pending,
     };
     let mut own = explained.waiting.iter().filter(is_own);

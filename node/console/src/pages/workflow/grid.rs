@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
+use quorus_engine::KindName;
 use quorus_proto::v1::{self, PlannedStep, Run, StepState, StepStatus};
 use quorus_spec::text;
 use tonic::{Request, Status, metadata::MetadataValue};
@@ -159,7 +160,7 @@ fn rows<'p>(plan: &'p [PlannedStep], columns: &[Column<'_>]) -> (Vec<&'p Planned
 }
 
 fn failed_items(state: &StepState) -> u32 {
-    state.scope.as_ref().filter(|_| state.kind != "group").map_or(0, |scope| scope.failed)
+    state.scope.as_ref().filter(|_| state.kind != KindName::Group).map_or(0, |scope| scope.failed)
 }
 
 fn has_failure(state: &StepState) -> bool {

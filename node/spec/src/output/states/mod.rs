@@ -11,6 +11,7 @@ mod outline;
 mod repairs;
 mod rollback;
 
+use quorus_engine::KindName;
 use quorus_proto::v1::{Run, RunStatus, StepState, StepStatus};
 
 pub use self::{
@@ -40,7 +41,7 @@ pub fn of_run(run: &Run, waits_for_approval: bool) -> String {
 /// The words for a step of which only the status and the kind are known. The kind can be empty.
 pub fn step_status(status: StepStatus, kind: &str) -> String {
     match status {
-        StepStatus::Awaiting if kind == "approval" => WAITS_FOR_APPROVAL.to_owned(),
+        StepStatus::Awaiting if kind == KindName::Approval.name() => WAITS_FOR_APPROVAL.to_owned(),
         StepStatus::Leased => "running".to_owned(),
         status => text::step_status(status).replace('_', " "),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{PlannedStep, Run, Workflow};
 
 /// The part of its workflow that a run executes. The run of a redrive executes only the loop of its item.
@@ -14,7 +14,7 @@ pub fn workflow_of_run(run: &Run, workflow: Workflow) -> Workflow {
 
 /// True for the kinds of steps that have items or iterations.
 pub fn is_loop(kind: &str) -> bool {
-    matches!(kind, "for_each" | "repeat")
+    matches!(KindName::from_name(kind), Some(KindName::ForEach | KindName::Repeat))
 }
 
 /// The compensations of a step, and of the steps in it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{ItemRepair, Run, StepState, StepStatus};
 
 /// Why a failed item no longer needs a person.
@@ -51,7 +51,7 @@ impl Items {
     /// Counts the items of a step of this run.
     pub fn of(run: &Run, container: &StepState) -> Self {
         let Some(scope) = container.scope.as_ref().filter(|scope| scope.failed > 0) else { return Self::default() };
-        let items = || run.steps.iter().filter(|item| item.kind == "item" && item.parent == container.step);
+        let items = || run.steps.iter().filter(|item| item.kind == KindName::Item && item.parent == container.step);
         let count = |wanted| items().filter(|item| Settled::of(item) == Some(wanted)).count() as u32;
         let (redriven, discarded) = (count(Settled::Redriven), count(Settled::Discarded));
         Self { failed: scope.failed.saturating_sub(redriven + discarded), redriven, discarded }

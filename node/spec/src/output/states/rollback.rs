@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 
 use super::{Outline, has_begun};
@@ -93,7 +93,7 @@ pub fn scope_compensation(status: StepStatus, phase: &str) -> CompensationState 
 /// How far the steps in a container or an item are undone. Skipped compensations count as completed.
 pub fn compensation_inside(state: &StepState) -> CompensationState {
     match &state.scope {
-        _ if state.kind == "item" => state.compensation(),
+        _ if state.kind == KindName::Item => state.compensation(),
         Some(scope) => scope_compensation(state.status(), &scope.phase),
         None => CompensationState::Unspecified,
     }
@@ -145,7 +145,7 @@ impl<'r> States<'r> {
             });
         }
         // The run does not list each compensation, for example not that of a child run.
-        match self.state(path).filter(|state| state.kind != "item")?.compensation() {
+        match self.state(path).filter(|state| state.kind != KindName::Item)?.compensation() {
             CompensationState::Unspecified => None,
             CompensationState::Running => Some(Rollback::Running),
             CompensationState::Incomplete => Some(Rollback::Failed),

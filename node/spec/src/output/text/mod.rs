@@ -22,6 +22,7 @@ use std::{
 };
 
 use prost_types::Timestamp;
+use quorus_engine::KindName;
 use quorus_proto::{
     REFERENCE_ENCODING,
     v1::{ApprovalState, Failure, Payload, Principal, Run, RunBudget, RunStatus, ShardState, StepState, StepStatus},
@@ -126,7 +127,7 @@ pub fn named(step: &str, item_name: &str) -> String {
 
 /// True for a step in the run of a redrive that only holds a result of the first run. In the plan, its kind is `fail`.
 pub fn is_copied(run: &Run, step: &StepState) -> bool {
-    step.kind == "fail" && step.parent.is_empty() && run.parent.as_ref().is_some_and(|parent| parent.step.ends_with(']'))
+    step.kind == KindName::Fail && step.parent.is_empty() && run.parent.as_ref().is_some_and(|parent| parent.step.ends_with(']'))
 }
 
 /// The kind of a step of a run, for people.

@@ -15,7 +15,7 @@ mod tries;
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use maud::{Markup, html};
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, HistoryEvent, StepState};
 use tonic::Status;
@@ -48,7 +48,7 @@ pub(super) async fn view(
     let plan: Plan<'_> = steps.iter().map(|step| (step.step.as_str(), step)).collect();
     let mut tries = match history(visitor, subject, run).await? {
         Some(events) => {
-            tries::of_history(&events, |step| plan.get(StepId::from(step).planned()).is_some_and(|step| step.kind == "approval"))
+            tries::of_history(&events, |step| plan.get(StepId::from(step).planned()).is_some_and(|step| step.kind == KindName::Approval))
         }
         None => {
             notes.push("The history is very long, so each item, and all attempts of a step, are one bar.".to_owned());

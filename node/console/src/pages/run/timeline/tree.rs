@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use quorus_engine::StepId;
+use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{PlannedStep, StepStatus};
 
 use super::{
@@ -191,7 +191,7 @@ fn parent(step: &str, plan: &Plan<'_>) -> Option<String> {
     if let Some((container, _)) = step.as_item() {
         return Some(container.to_string());
     }
-    let group = plan.get(step.planned()).and_then(|step| plan.get(step.parent.as_str())).filter(|parent| parent.kind == "group");
+    let group = plan.get(step.planned()).and_then(|step| plan.get(step.parent.as_str())).filter(|parent| parent.kind == KindName::Group);
     match (group, step.within()) {
         (Some(group), Some(item)) => Some(format!("{item}.{}", group.step)),
         (Some(group), None) => Some(group.step.clone()),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use prost_types::Timestamp;
-use quorus_engine::StepId;
+use quorus_engine::{KindName, OutcomeKind, StepId};
 use quorus_proto::v1::{CompensationState, EventType, HistoryEvent, Run, StepState, StepStatus};
 use quorus_spec::{
     states::{self, Settled, scope_compensation},
@@ -220,12 +220,12 @@ pub(super) fn of_states(run: &Run, states: &[StepState]) -> Try {
             WORDS_MAX,
         );
         let mut open = |at_ms, kind, words: &str| whole.open(&state.step, at_ms, kind, words.to_owned());
-        match state.kind.as_str() {
-            "group" | "for_each" | "repeat" => open(ready_ms, Kind::Inside, INSIDE),
-            "approval" => open(ready_ms, Kind::Approval, APPROVAL),
-            "signal" => open(ready_ms, Kind::Waiting, SIGNAL),
-            "wait" => open(ready_ms, Kind::Waiting, TIME),
-            "item" | "workflow" | "set" | "fail" => open(ready_ms, Kind::Running, &words),
+        match KindName::from_name(&state.kind) {
+            Some(KindName::Group | KindName::ForEach | KindName::Repeat) => open(ready_ms, Kind::Inside, INSIDE),
+            Some(KindName::Approval) => open(ready_ms, Kind::Approval, APPROVAL),
+            Some(KindName::Signal) => open(ready_ms, Kind::Waiting, SIGNAL),
+            Some(KindName::Wait) => open(ready_ms, Kind::Waiting, TIME),
+            Some(KindName::Item | KindName::Workflow | KindName::Set | KindName::Fail) => open(ready_ms, Kind::Running, &words),
             _ => {
                 open(ready_ms, Kind::Queued, WORKER);
                 started_ms.into_iter().for_each(|at_ms| open(at_ms, Kind::Running, &words));
@@ -306,9 +306,9 @@ impl Try {
     }
 
     fn end_attempt(&mut self, event: &HistoryEvent, at_ms: i64) {
-        let kind = match event.outcome.as_str() {
-            "succeeded" | "suspended" => Kind::Succeeded,
-            "abandoned" | "released" | "cancelled" => Kind::Stopped,
+        let kind = match OutcomeKind::from_name(&event.outcome) {
+            Some(OutcomeKind::Succeeded | OutcomeKind::Suspended) => Kind::Succeeded,
+            Some(OutcomeKind::Abandoned | OutcomeKind::Released | OutcomeKind::Cancelled) => Kind::Stopped,
             _ => Kind::Failed,
         };
         let row = self.row(&event.step);
