@@ -224,6 +224,8 @@ pub enum Command {
         text: String,
         /// True if the note says that the run caused an incident.
         incident: bool,
+        /// What the note records.
+        kind: crate::NoteKind,
     },
     /// The answer that a child run was accepted, or has begun to undo its work.
     ChildStarted {

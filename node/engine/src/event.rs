@@ -402,6 +402,8 @@ pub enum EventKind {
         text: String,
         /// True if the note says that the run caused an incident.
         incident: bool,
+        /// What the note records; `None` before format 6.
+        kind: Option<crate::NoteKind>,
     },
     /// A task moved to the next of its worker pools.
     PoolChanged {

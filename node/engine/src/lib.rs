@@ -54,7 +54,7 @@ pub use outcome::*;
 pub use payload::*;
 pub use plan::*;
 pub use policy::*;
-pub use repairs::{FailureKey, RecordedRepair};
+pub use repairs::{FailureKey, NoteKind, RecordedRepair};
 pub use run::{
     Audience, Captions, KeySeed, KindName, NextState, OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, Owed, Progress, Run, goes_forward, open_bytes,
 };

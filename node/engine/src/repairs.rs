@@ -7,6 +7,17 @@ const REPAIRS_KEPT_MAX: usize = 5;
 /// Longest text in a kept repair, in characters. The head is written with each decision, so it must stay small.
 const REPAIR_TEXT_CHARS_MAX: usize = 200;
 
+/// What a note in a history records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoteKind {
+    /// The remark of a user.
+    Remark,
+    /// This failed item is done again, by the run with this id.
+    Redrive(StepId, String),
+    /// This failed item was discarded.
+    Discard(StepId),
+}
+
 /// What similar failures of a workflow have in common. The default stands for no failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FailureKey {

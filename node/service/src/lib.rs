@@ -30,7 +30,7 @@ pub mod system;
 pub(crate) use change::change_here;
 pub use change::{
     Change, ChangeRun, Signal, change_run,
-    item_repairs::{add_item_repairs, remark_note},
+    item_repairs::add_item_repairs,
     migrate::{Differences, Migration, prepare_migration},
     once::{RunChange, change_once},
     purge::purge_run,

@@ -147,7 +147,8 @@ impl LifecycleService for Api {
         }
         let command = |message: &v1::AnnotateRunRequest| Command::Annotate {
             principal: from_proto::principal(message.principal.clone()),
-            text: quorus_node_service::remark_note(&message.text),
+            text: message.text.clone(),
+            kind: quorus_engine::NoteKind::Remark,
             incident: message.incident,
         };
         change_once(&self.context, request, command, |run| v1::AnnotateRunResponse { run }).await

@@ -142,7 +142,7 @@ impl<'d> Decider<'_, 'd, '_> {
             Command::Migrate { version, digest, plan, principal, reason } => {
                 repair::migrate(self, *version, *digest, &plan.0, Justification { principal, reason })
             }
-            Command::Annotate { principal, text, incident } => repair::annotate(self, principal, text, *incident),
+            Command::Annotate { principal, text, incident, kind } => repair::annotate(self, principal, text, *incident, kind),
             Command::ChildStarted { step, child } => child::started(self, step, *child),
             Command::ChildEnded { step, child, status, output, failure, no_return, unknown_result } => {
                 let (output, failure) = (output.as_ref(), failure.clone());

@@ -98,7 +98,14 @@ impl Script {
             "resume" => return Command::Resume { principal: principal(), reason, raise_budget: amount(args.get("raise")) },
             "retry" => return Command::Retry { principal: principal(), reason, raise_budget: amount(args.get("raise")) },
             "compensate" => return Command::Compensate { principal: principal(), reason, notify: None },
-            "note" => return Command::Annotate { principal: principal(), text: reason, incident: args.flag("incident") },
+            "note" => {
+                return Command::Annotate {
+                    principal: principal(),
+                    text: reason,
+                    incident: args.flag("incident"),
+                    kind: crate::NoteKind::Remark,
+                };
+            }
             "granted" => return Command::SlotGranted,
             "denied" => return Command::SlotDenied { reason },
             "released" => return Command::SlotReleased,

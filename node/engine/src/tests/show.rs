@@ -122,7 +122,7 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         }
         EventKind::RunReopened { phase, deadline, notify: _ } => format!("run goes on: {phase:?}{}", at("until", *deadline)),
         EventKind::RunMigrated { version, digest: _, steps_total } => format!("run goes on with version {version}, {steps_total} steps"),
-        EventKind::RunAnnotated { principal, text, incident } => {
+        EventKind::RunAnnotated { principal, text, incident, kind: _ } => {
             format!("{} notes: {text}{}", principal.subject, flag(*incident, "INCIDENT"))
         }
         EventKind::PoolChanged { step, pool } => format!("{step} moves to pool {pool}"),

@@ -167,7 +167,7 @@ mod tests {
         let change = RunInfo { labels: [("change".to_owned(), String::new())].into(), ..RunInfo::default() };
         let noted = |time, incident| Event {
             time: Timestamp(time),
-            kind: EventKind::RunAnnotated { principal: Principal::default(), text: "a".into(), incident },
+            kind: EventKind::RunAnnotated { principal: Principal::default(), text: "a".into(), incident, kind: None },
         };
         let ended = RunHead { status: RunStatus::Succeeded, ended_at: Some(Timestamp(5_000)), ..RunHead::default() };
         let day = 24 * 60 * 60 * 1000;

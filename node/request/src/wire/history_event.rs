@@ -249,7 +249,7 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.r#type = EventType::RunMigrated.into();
             wire.workflow_version = *version;
         }
-        EventKind::RunAnnotated { principal: who, text, incident } => {
+        EventKind::RunAnnotated { principal: who, text, incident, kind: _ } => {
             wire.r#type = EventType::RunAnnotated.into();
             wire.principal = Some(principal(who));
             wire.reason = text.clone();

@@ -52,7 +52,8 @@ pub async fn discard(context: &ServiceContext, led: &LedShard, message: &v1::Dis
     let step = StepId::from(message.step.as_str());
     let generation = item(context, &store, uid, &step)?.ok_or_else(|| not_a_dead_letter(run_id, &message.step))?;
     let text = discard_note(&message.step, &message.reason);
-    let annotate = Command::Annotate { principal: from_proto::principal(message.principal.clone()), text, incident: false };
+    let kind = quorus_engine::NoteKind::Discard(step.clone());
+    let annotate = Command::Annotate { principal: from_proto::principal(message.principal.clone()), text, incident: false, kind };
     let key = RunKey::new(namespace, run_id);
     if let Err(refusal) = ask_run(led, &key, None, Ask::Command(annotate), Some(permit)).await {
         return Err(run_error(namespace, run_id, &refusal));

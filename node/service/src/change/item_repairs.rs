@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_engine::{EventKind, KindName, RunUid, StepId};
+use quorus_engine::{EventKind, KindName, NoteKind, RunUid, StepId};
 use quorus_node_state::store::{ShardStore, StoreError};
 use quorus_proto::v1;
 
@@ -17,26 +17,23 @@ const PARTS: [u64; 6] = [16, 128, 1024, 4096, 8192, 8192];
 const READ_BYTES: usize = 1024 * 1024;
 const READS_MAX: usize = 32;
 
-/// The note about a redrive. Stored histories have this text, so it must not change.
+/// The note about a redrive. Before format 6 it is read again, so it must not change.
 pub(super) fn redrive_note(item: &str, run_id: &str, reason: &str) -> String {
     format!("does {item} again in run {run_id}: {reason}")
 }
 
-/// The note about a discard. Stored histories have this text, so it must not change.
+/// The note about a discard. Before format 6 it is read again, so it must not change.
 pub(super) fn discard_note(item: &str, reason: &str) -> String {
     format!("discarded the dead letter {item}: {reason}")
 }
 
-/// The item of a note, and the run if it is about a redrive.
-fn subject(note: &str) -> Option<(&str, Option<&str>)> {
-    let (what, _reason) = note.split_once(": ")?;
-    let redrive = || what.strip_prefix("does ")?.split_once(" again in run ").map(|(item, run_id)| (item, Some(run_id)));
-    what.strip_prefix("discarded the dead letter ").map(|item| (item, None)).or_else(redrive)
-}
-
-/// The note for a user's remark. It is quoted if a node of any version would take it for a redrive or a discard.
-pub fn remark_note(text: &str) -> String {
-    if subject(text).is_some() { format!("\"{text}\"") } else { text.to_owned() }
+/// The kind of a note that was stored before format 6, which has only its text.
+fn old_kind(text: &str) -> NoteKind {
+    let what = text.split_once(": ").map_or("", |(what, _reason)| what);
+    match what.strip_prefix("does ").and_then(|rest| rest.split_once(" again in run ")) {
+        Some((item, run_id)) => NoteKind::Redrive(item.into(), run_id.to_owned()),
+        None => what.strip_prefix("discarded the dead letter ").map_or(NoteKind::Remark, |item| NoteKind::Discard(item.into())),
+    }
 }
 
 /// What the notes of a history say. They are added from the last one to the first one.
@@ -51,11 +48,16 @@ struct Notes {
 }
 
 impl Notes {
-    fn add(&mut self, note: &str) {
-        let Some((item, run_id)) = subject(note) else { return };
-        if run_id.is_none() || run_id == self.run_ids.get(item).map(String::as_str) {
-            self.is_discarded.entry(item.to_owned()).or_insert(run_id.is_none());
-            self.redrives.extend(run_id.map(|_| item.to_owned()));
+    fn add(&mut self, text: &str, kind: Option<NoteKind>) {
+        match kind.unwrap_or_else(|| old_kind(text)) {
+            NoteKind::Discard(item) => {
+                self.is_discarded.entry(item.to_string()).or_insert(true);
+            }
+            NoteKind::Redrive(item, run_id) if self.run_ids.get(item.as_str()) == Some(&run_id) => {
+                self.is_discarded.entry(item.to_string()).or_insert(false);
+                self.redrives.insert(item.to_string());
+            }
+            NoteKind::Redrive(..) | NoteKind::Remark => {}
         }
     }
 
@@ -75,13 +77,13 @@ impl Notes {
                 (from, reads) = (events.last().map_or(end, |(sequence, _)| sequence + 1), reads + 1);
                 for (_, event) in events {
                     match event.kind {
-                        EventKind::RunAnnotated { text, .. } => found.push(text),
+                        EventKind::RunAnnotated { text, kind, .. } => found.push((text, kind)),
                         EventKind::RunEnded { .. } => seeks_end = false,
                         _ => {}
                     }
                 }
             }
-            found.iter().rev().for_each(|note| notes.add(note));
+            found.into_iter().rev().for_each(|(text, kind)| notes.add(&text, kind));
             end = begin;
         }
         Ok(notes)
@@ -127,7 +129,7 @@ mod tests {
     fn the_last_note_says_how_an_item_was_settled() {
         let repair = |texts: &[&String], is_settled| {
             let mut notes = Notes { run_ids: BTreeMap::from([("a[1]".to_owned(), "r".to_owned())]), ..Notes::default() };
-            texts.iter().rev().for_each(|text| notes.add(text));
+            texts.iter().rev().for_each(|text| notes.add(text, None));
             notes.repair("a[1]", is_settled).map(|repair| (repair.redrive_run_id, repair.redriven, repair.discarded))
         };
         let (redrive, discard) = (redrive_note("a[1]", "r", ""), discard_note("a[1]", "gone: for good"));
@@ -136,11 +138,14 @@ mod tests {
         assert_eq!(repair(&[&redrive, &discard], true), Some(("r".into(), false, true)));
         assert_eq!(repair(&[], true), Some((String::new(), false, false)));
         assert_eq!(repair(&[&redrive_note("a[1]", "of another generation", ""), &discard], false), None);
-        // Remarks change nothing. The first one is as older versions stored it.
-        for remark in [redrive_note("a[1]", "other", "by hand"), remark_note(&redrive)] {
-            assert_eq!(repair(&[&discard, &remark], true), Some((String::new(), false, true)));
-        }
-        assert_eq!(repair(&[&redrive, &remark_note(&discard)], true), Some(("r".into(), true, false)));
-        assert_eq!(remark_note("does it work: yes"), "does it work: yes");
+        assert_eq!(repair(&[&discard, &redrive_note("a[1]", "other", "a remark")], true), Some((String::new(), false, true)));
+    }
+
+    #[test]
+    fn a_remark_changes_no_item_whatever_its_words() {
+        let mut notes = Notes { run_ids: BTreeMap::from([("a[1]".to_owned(), "r".to_owned())]), ..Notes::default() };
+        notes.add(&discard_note("a[1]", "by hand"), Some(NoteKind::Remark));
+        notes.add("", Some(NoteKind::Redrive("a[1]".into(), "r".into())));
+        assert_eq!(notes.repair("a[1]", true), Some(v1::ItemRepair { redrive_run_id: "r".into(), redriven: true, discarded: false }));
     }
 }

@@ -69,7 +69,8 @@ pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::Red
     }
 
     let text = redrive_note(item.as_str(), &new_id, &message.reason);
-    let annotate = Ask::Command(Command::Annotate { principal, text, incident: false });
+    let kind = quorus_engine::NoteKind::Redrive(item.clone(), new_id.clone());
+    let annotate = Ask::Command(Command::Annotate { principal, text, incident: false, kind });
     if let Err(refusal) = ask_run(led, &RunKey::new(namespace, run_id), None, annotate, Some(permit)).await {
         return Err(run_error(namespace, run_id, &refusal));
     }

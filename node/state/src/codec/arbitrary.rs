@@ -480,7 +480,11 @@ fn life_events() -> Vec<BoxedStrategy<EventKind>> {
             .boxed(),
         migrated().prop_map(|Migrated { version, digest, steps_total }| EventKind::RunMigrated { version, digest, steps_total }).boxed(),
         (principal(), text(), any::<bool>())
-            .prop_map(|(principal, text, incident)| EventKind::RunAnnotated { principal, text, incident })
+            .prop_map(|(principal, text, incident)| {
+                use quorus_engine::NoteKind::{Discard, Redrive, Remark};
+                let kind = [Remark, Discard("a[1]".into()), Redrive("a[1]".into(), "r".into())].into_iter().nth(text.len() % 4);
+                EventKind::RunAnnotated { principal, text, incident, kind }
+            })
             .boxed(),
         (step_id(), any::<u32>()).prop_map(|(step, pool)| EventKind::PoolChanged { step, pool }).boxed(),
         (step_id(), any::<u32>(), usage()).prop_map(|(step, attempt, usage)| EventKind::UsageReported { step, attempt, usage }).boxed(),

@@ -353,7 +353,10 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
             EventKind::RunReopened { phase: Phase::Rewinding, deadline: Some(Timestamp(9_000)), notify: Some("child".into()) },
         ),
         ("run_migrated_v1", EventKind::RunMigrated { version: 4, digest: [8; 32], steps_total: 5 }),
-        ("run_annotated_v1", EventKind::RunAnnotated { principal: principal(), text: "see the post-mortem".into(), incident: false }),
+        (
+            "run_annotated_v1",
+            EventKind::RunAnnotated { principal: principal(), text: "see the post-mortem".into(), incident: false, kind: None },
+        ),
         ("pool_changed_v1", EventKind::PoolChanged { step: "build".into(), pool: 1 }),
         ("usage_reported_v1", EventKind::UsageReported { step: "build".into(), attempt: 2, usage: usage(1.5) }),
         ("budget_exceeded_v1", EventKind::BudgetExceeded { unit: "usd".into(), used: 10.5, limit: 10.0 }),
@@ -376,7 +379,10 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
             },
         ),
         ("policy_violated_v1", EventKind::PolicyViolated { step: Some("deploy".into()), violation: Box::new(violation()) }),
-        ("run_annotated_v2", EventKind::RunAnnotated { principal: principal(), text: "see the post-mortem".into(), incident: true }),
+        (
+            "run_annotated_v2",
+            EventKind::RunAnnotated { principal: principal(), text: "see the post-mortem".into(), incident: true, kind: None },
+        ),
     ]
 }
 

@@ -15,7 +15,7 @@ pub(super) use retry::retry;
 pub(super) use skip::skip;
 
 use super::Decider;
-use crate::{AttentionCause, EventKind, FailureKey, Phase, Principal, Rejection, Repair, RunStatus, StepId, Timestamp};
+use crate::{AttentionCause, EventKind, FailureKey, NoteKind, Phase, Principal, Rejection, Repair, RunStatus, StepId, Timestamp};
 
 /// The person who asks for a change, and their reason.
 #[derive(Clone, Copy)]
@@ -25,8 +25,15 @@ pub(super) struct Justification<'w> {
 }
 
 /// Records a note about the run.
-pub(super) fn annotate(decider: &mut Decider<'_, '_, '_>, principal: &Principal, text: &str, incident: bool) -> Result<(), Rejection> {
-    decider.push(EventKind::RunAnnotated { principal: principal.clone(), text: text.to_owned(), incident });
+pub(super) fn annotate(
+    decider: &mut Decider<'_, '_, '_>,
+    principal: &Principal,
+    text: &str,
+    incident: bool,
+    kind: &NoteKind,
+) -> Result<(), Rejection> {
+    let kind = (decider.context.format >= 6).then(|| kind.clone());
+    decider.push(EventKind::RunAnnotated { principal: principal.clone(), text: text.to_owned(), incident, kind });
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Converts protobuf messages to events.
 
-use quorus_engine::{EventKind, Millis, Principal, SignalKey, StepId, Timestamp, Token};
+use quorus_engine::{EventKind, Millis, NoteKind, Principal, SignalKey, StepId, Timestamp, Token};
 use quorus_proto::log::{self, event::Kind};
 
 use crate::codec::{
@@ -192,7 +192,12 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             EventKind::RunMigrated { version: event.version, digest: digest_from_proto(&event.digest)?, steps_total: event.steps_total }
         }
         Kind::RunAnnotated(event) => {
-            EventKind::RunAnnotated { principal: principal(event.principal), text: event.text, incident: event.incident }
+            let kind = event.item.map(|item| match event.redrive_run_id {
+                _ if item.is_empty() => NoteKind::Remark,
+                run_id if run_id.is_empty() => NoteKind::Discard(step(item)),
+                run_id => NoteKind::Redrive(step(item), run_id),
+            });
+            EventKind::RunAnnotated { principal: principal(event.principal), text: event.text, incident: event.incident, kind }
         }
         Kind::PoolChanged(event) => EventKind::PoolChanged { step: step(event.step), pool: event.pool },
         Kind::UsageReported(event) => EventKind::UsageReported { step: step(event.step), attempt: event.attempt, usage: event.usage },

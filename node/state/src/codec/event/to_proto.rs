@@ -1,7 +1,7 @@
 //! Converts events to protobuf messages.
 
 use bytes::Bytes;
-use quorus_engine::{EventKind, StepId, Timestamp};
+use quorus_engine::{EventKind, NoteKind, StepId, Timestamp};
 use quorus_proto::log::{self, event::Kind};
 
 use crate::codec::{
@@ -197,10 +197,15 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::RunMigrated { version, digest, steps_total } => {
             Kind::RunMigrated(log::RunMigrated { version: *version, digest: Bytes::copy_from_slice(digest), steps_total: *steps_total })
         }
-        EventKind::RunAnnotated { principal, text, incident } => Kind::RunAnnotated(log::RunAnnotated {
+        EventKind::RunAnnotated { principal, text, incident, kind } => Kind::RunAnnotated(log::RunAnnotated {
             principal: Some(principal_to_proto(principal)),
             text: text.clone(),
             incident: *incident,
+            item: kind.as_ref().map(|kind| match kind {
+                NoteKind::Remark => String::new(),
+                NoteKind::Redrive(item, _) | NoteKind::Discard(item) => item.to_string(),
+            }),
+            redrive_run_id: if let Some(NoteKind::Redrive(_, run_id)) = kind { run_id.clone() } else { String::new() },
         }),
         EventKind::PoolChanged { step, pool } => Kind::PoolChanged(log::PoolChanged { step: text(step), pool: *pool }),
         EventKind::UsageReported { step, attempt, usage } => {

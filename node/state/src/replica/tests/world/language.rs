@@ -157,7 +157,14 @@ impl World {
             33 => self.on_current(op, |_| {
                 Some(Command::Compensate { principal: principal.clone(), reason: reason.clone(), notify: Some("child:compensate".into()) })
             }),
-            34 => self.on_current(op, |_| Some(Command::Annotate { principal: principal.clone(), text: "a note".into(), incident: false })),
+            34 => self.on_current(op, |_| {
+                Some(Command::Annotate {
+                    principal: principal.clone(),
+                    text: "a note".into(),
+                    incident: false,
+                    kind: quorus_engine::NoteKind::Remark,
+                })
+            }),
             35 | 36 => self.on_current(op, |run| {
                 let children = run.steps().iter().filter_map(|(id, state)| Some((id.clone(), state.child.as_ref()?)));
                 let open = children.filter(|(_, child)| child.ended.is_none()).map(|(id, child)| (id, child.uid)).collect();
