@@ -559,7 +559,9 @@ type DefinitionRefusal struct {
 	// The reason, such as `POLICY_DENIED`.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The message for people.
-	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// True if the message says what to do, although others with this reason don't. Nodes before 0.5.0 don't set it.
+	HasRemedy     *bool `protobuf:"varint,4,opt,name=has_remedy,json=hasRemedy,proto3,oneof" json:"has_remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -613,6 +615,13 @@ func (x *DefinitionRefusal) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+func (x *DefinitionRefusal) GetHasRemedy() bool {
+	if x != nil && x.HasRemedy != nil {
+		return *x.HasRemedy
+	}
+	return false
 }
 
 // ApplyDefinitionsRequest is the request of DefinitionService.ApplyDefinitions.
@@ -891,11 +900,14 @@ const file_quorus_v1_definition_proto_rawDesc = "" +
 	"\x06effect\x18\x04 \x01(\x0e2\x1b.quorus.v1.DefinitionEffectR\x06effect\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12.\n" +
 	"\bwarnings\x18\x06 \x03(\v2\x12.quorus.v1.ProblemR\bwarnings\x126\n" +
-	"\arefusal\x18\a \x01(\v2\x1c.quorus.v1.DefinitionRefusalR\arefusal\"Y\n" +
+	"\arefusal\x18\a \x01(\v2\x1c.quorus.v1.DefinitionRefusalR\arefusal\"\x8c\x01\n" +
 	"\x11DefinitionRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\"x\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\"\n" +
+	"\n" +
+	"has_remedy\x18\x04 \x01(\bH\x00R\thasRemedy\x88\x01\x01B\r\n" +
+	"\v_has_remedy\"x\n" +
 	"\x17ApplyDefinitionsRequest\x12)\n" +
 	"\x06commit\x18\x01 \x01(\v2\x11.quorus.v1.CommitR\x06commit\x122\n" +
 	"\tprincipal\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"\x9d\x01\n" +
@@ -1024,6 +1036,7 @@ func file_quorus_v1_definition_proto_init() {
 		(*AnyDefinition_Template)(nil),
 	}
 	file_quorus_v1_definition_proto_msgTypes[1].OneofWrappers = []any{}
+	file_quorus_v1_definition_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
