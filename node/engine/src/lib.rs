@@ -42,8 +42,8 @@ pub use event::*;
 pub use expect::{Expect, ExpectError, times_usual};
 pub use expr::{
     DurationError, ENCRYPTED_MARKER, EvaluationError, Formula, FormulaTemplate, GateCondition, INCOMPLETE_MEMBER, ResponseValue,
-    SecretReferences, UrlFault, UrlPart, UrlValue, build_url, format_of_extension, newer_extension, parse_duration, stop_point, stoppable,
-    url_encoded, with_values_in_place,
+    SecretReferences, UrlFault, UrlPart, UrlValue, build_url, format_of_extension, newer_extension, parse_duration, url_encoded,
+    with_values_in_place,
 };
 pub use fold::{StateMut, fold};
 pub use gate::{GateJudge, GateLook, GateRules, GateVerdict, metric_values};

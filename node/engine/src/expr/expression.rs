@@ -68,7 +68,7 @@ pub(crate) struct Expression {
 impl Expression {
     /// Parses and checks an expression. Also returns what the plan needs to know about it.
     pub(crate) fn compile(source: &str, steps: &dyn Steps, reading: &Reading<'_>) -> Result<(Self, Noted), Vec<Flaw>> {
-        super::stop_point();
+        crate::stop_point();
         if source.len() > SOURCE_BYTES_MAX {
             let message = format!("the expression has {} bytes, more than {SOURCE_BYTES_MAX}", source.len());
             return Err(vec![Flaw { offset: None, code: "expression-too-long", message, hint: None, warning: false }]);

@@ -297,7 +297,7 @@ impl Scope for Documents<'_> {
 
     /// A single expression is limited by its own cost check.
     fn spend(&self, _rounds: f64) -> Result<(), String> {
-        super::stop_point();
+        crate::stop_point();
         Ok(())
     }
 }

@@ -25,6 +25,7 @@ mod problem;
 mod reads;
 mod recursion;
 mod search;
+mod stop;
 mod task;
 mod types;
 
@@ -38,5 +39,6 @@ pub(crate) use problem::did_you_mean;
 pub use problem::{COMPARED_BYTES_MAX, Hint, Problem};
 pub use recursion::indirect_recursions;
 pub(crate) use search::SearchValue;
+pub use stop::{stop_point, stoppable};
 pub use task::{PlannedPool, PlannedTask, RetryPolicy, SLOTS_MAX};
 pub use types::*;
