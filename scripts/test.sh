@@ -25,7 +25,7 @@ quick=
 if [[ ${1:-} == --quick ]]; then
     shift
     quick=1
-    targets=(--lib --bin quorus --bin quorus-bench --bin quorus-demo --test integration --test surface --test vectors)
+    targets=(--lib --bin quorus-bench --bin quorus-demo --test integration --test surface --test vectors)
 fi
 
 suites=()

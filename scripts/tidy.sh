@@ -44,27 +44,49 @@ forbid() { # forbid MANIFEST CRATE...: a name also stands for those that have on
         fi
     done
 }
-forbid node/engine/Cargo.toml tokio rocksdb tonic prost openraft ractor rand quorus-proto quorus-raft quorus-node quorus-mutants
-forbid node/lease/Cargo.toml tokio tonic rand quorus-engine quorus-raft quorus-node quorus-client quorus-sdk quorus-mutants
-forbid node/tls/Cargo.toml tonic prost quorus-proto quorus-engine quorus-raft quorus-node quorus-client quorus-sdk quorus-mutants
-forbid node/storage/Cargo.toml quorus-engine quorus-raft quorus-node quorus-client quorus-sdk quorus-mutants
-forbid raft/Cargo.toml quorus-engine quorus-spec quorus-node quorus-client quorus-sdk quorus-mutants ractor
-forbid proto/Cargo.toml quorus-engine quorus-spec quorus-raft quorus-node quorus-client quorus-sdk
-for manifest in node/Cargo.toml node/*/Cargo.toml; do
-    forbid "$manifest" openraft quorus-client quorus-sdk quorus-chaos quorus-mutants quorus-benches
+forbid node/shared/engine/Cargo.toml tokio rocksdb tonic prost openraft ractor rand quorus-proto quorus-raft quorus-node quorus-mutants
+forbid node/shared/lease/Cargo.toml tokio tonic rand quorus-engine quorus-raft quorus-node quorus-sdk quorus-mutants
+forbid node/shared/tls/Cargo.toml tonic prost quorus-proto quorus-engine quorus-raft quorus-node quorus-sdk quorus-mutants
+forbid node/shared/storage/Cargo.toml quorus-engine quorus-raft quorus-node quorus-sdk quorus-mutants
+forbid raft/Cargo.toml quorus-engine quorus-language quorus-node quorus-sdk quorus-mutants ractor
+forbid proto/Cargo.toml quorus-engine quorus-language quorus-raft quorus-node quorus-sdk
+for manifest in node/Cargo.toml node/{,shared/}*/Cargo.toml; do
+    forbid "$manifest" openraft quorus-sdk quorus-chaos quorus-mutants quorus-benches
 done
 forbid node/console/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
 forbid node/http/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
 forbid chaos/base/Cargo.toml turmoil quorus-node-state
 forbid chaos/demo/Cargo.toml turmoil quorus-node-state
-forbid client/bench-options/Cargo.toml quorus-proto quorus-engine quorus-client quorus-sdk quorus-node quorus-chaos tokio
-forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-spec quorus-client quorus-sdk quorus-node quorus-chaos
+forbid client/bench-options/Cargo.toml quorus-proto quorus-engine quorus-sdk quorus-node quorus-chaos tokio
+forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-language quorus-sdk quorus-node quorus-chaos
 forbid proto/rules/Cargo.toml tokio rand quorus
 for manifest in client/Cargo.toml client/*/Cargo.toml; do
     forbid "$manifest" openraft rocksdb quorus-raft quorus-node quorus-chaos quorus-mutants quorus-benches
 done
-forbid chaos/check/Cargo.toml quorus-engine quorus-spec quorus-node
-forbid chaos/sim/Cargo.toml quorus-client
+forbid chaos/check/Cargo.toml quorus-engine quorus-language quorus-node
+forbid chaos/sim/Cargo.toml quorus-executors
+for manifest in node/{tasks,base,request,state,access,cluster,leader,workers,service,automation,shared/*}/Cargo.toml; do
+    forbid "$manifest" quorus-views
+done
+# The facades are only for the programs of users.
+for manifest in {proto,raft,node,client,chaos,benches}/Cargo.toml {proto,node,node/shared,client,chaos}/*/Cargo.toml; do
+    forbid "$manifest" quorus-spec quorus-client
+done
+
+folders() { # folders OPTION...: the folders of our crates in that `cargo tree`
+    local tree
+    tree=$(cargo tree --locked --prefix none "$@") || return
+    sed -n 's|.*(ROOT/\([^)]*\)).*|\1|p' <<<"${tree//"$(pwd -P)"/ROOT}" | sort -u
+}
+of_clients=$(folders --edges normal,build --package quorus-client --package quorus-kube)
+for folder in $of_clients; do
+    [[ $folder != node* || $folder == node/shared/* ]] || complain "$folder: clients need it, but it is not in node/shared"
+done
+# An edit of an importer, an executor or a command must compile no crate of the node, nor its tests.
+users=$(folders --workspace --invert quorus-import --invert quorus-executors --invert quorus-cli)
+for folder in $users; do
+    [[ $folder != node* || $folder == node/spec ]] || complain "$folder: must not need client/import, client/executors or client/cli"
+done
 
 # Every worker in Rust compiles the library with all that it depends on.
 packages=$(cargo tree --locked --package quorus-sdk --edges normal,build --prefix none | cut -d' ' -f1,2 | sort -u)

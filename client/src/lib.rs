@@ -4,10 +4,7 @@
 //! - [`files`] pass between steps through a folder or an S3 storage.
 //!
 //! A client or a worker that needs neither compiles much less with `quorus-sdk`.
+//! The default feature `cli` builds the program; a library turns it off.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
-
-pub mod executors;
-pub mod files;
-
+pub use quorus_executors::{self as executors, files};
 pub use quorus_sdk::*;

@@ -1,7 +1,5 @@
 //! `quorus`, the command line of Quorus.
 
-mod cli;
-
 fn main() -> std::process::ExitCode {
-    cli::main()
+    quorus_cli::main()
 }

@@ -8,7 +8,7 @@
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
 use anyhow::Context as _;
-use quorus_spec::text::shell_word;
+use quorus_text::shell_word;
 use serde_json::{Value, json};
 use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,8 @@ pub mod fill;
 pub mod verb;
 pub mod worker;
 
-use quorus_client::{TaskContext, WorkerBuilder, executors::replay};
+use quorus_executors::replay;
+use quorus_sdk::{TaskContext, WorkerBuilder};
 use quorus_workload::tasks::{self, LedgerWriter};
 
 /// Registers the tasks of a workload at a worker, and the replay of imported scientific workflows.

@@ -153,8 +153,8 @@ async fn apply_one(site: &dyn Site, name: &str, text: &str) -> anyhow::Result<u6
 /// Applies a policy until the leaders of all shards have confirmed it. Starts don't wait for its revision, so that the
 /// checks also test this confirmation.
 async fn apply_policy(site: &dyn Site, text: &str) -> anyhow::Result<()> {
-    let policy: v1::Policy =
-        quorus_spec::read_resource(text, "policy.yaml", "Policy").map_err(|found| anyhow::anyhow!("a policy can't be read: {found:?}"))?;
+    let policy: v1::Policy = quorus_language::read_resource(text, "policy.yaml", "Policy")
+        .map_err(|found| anyhow::anyhow!("a policy can't be read: {found:?}"))?;
     let principal = v1::Principal { subject: "chaos".to_owned(), ..v1::Principal::default() };
     let request = v1::ApplyPolicyRequest { policy: Some(policy), principal: Some(principal) };
     let mut last = String::new();

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorus_check::record::{Prediction, Shape, StepShape};
+use quorus_import::wfformat;
 use quorus_sdk::v1::{Step, Workflow, step};
-use quorus_spec::wfformat;
 
 use super::{
     model::Definition,
@@ -56,7 +56,7 @@ pub fn import(text: &str, queue: &str) -> anyhow::Result<Option<Planned>> {
     let shape = shape(&workflow);
     let definition = Definition { name: shape.workflow.clone(), variants: 1, ..Definition::default() };
     let predictions = shape.predictions.values().cloned().collect();
-    Ok(Some(Planned { definition, yaml: quorus_spec::to_yaml(&workflow), shape, predictions }))
+    Ok(Some(Planned { definition, yaml: quorus_language::to_yaml(&workflow), shape, predictions }))
 }
 
 fn shape(workflow: &Workflow) -> Shape {

@@ -25,7 +25,8 @@ const DECISIONS_MAX: u32 = 200_000;
 
 /// The policies of the workloads that have any.
 static POLICIES: LazyLock<Policies> = LazyLock::new(|| {
-    let compile = |text: &String| quorus_spec::compile_policy(&quorus_spec::read_resource(text, "policy", "Policy").unwrap()).unwrap();
+    let compile =
+        |text: &String| quorus_language::compile_policy(&quorus_language::read_resource(text, "policy", "Policy").unwrap()).unwrap();
     Policies::new(render::policies().unwrap().iter().map(compile).map(PolicyInForce::from))
 });
 
@@ -234,8 +235,8 @@ fn from_proto(payload: &v1::Payload) -> Payload {
 
 fn plans(catalogue: &Catalogue) -> BTreeMap<String, Arc<Plan>> {
     let plan = |planned: &plan::Planned| {
-        let loaded = quorus_spec::load(&planned.yaml, "generated.yaml").unwrap_or_else(|problems| {
-            panic!("{}\n{}", quorus_spec::render_all(&problems, &planned.yaml, false), planned.yaml);
+        let loaded = quorus_language::load(&planned.yaml, "generated.yaml").unwrap_or_else(|problems| {
+            panic!("{}\n{}", quorus_language::render_all(&problems, &planned.yaml, false), planned.yaml);
         });
         (planned.definition.name.clone(), loaded.plan)
     };

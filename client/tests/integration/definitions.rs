@@ -40,7 +40,7 @@ fn finish(mut command: Command) -> (i32, String, String) {
 type Stored = Arc<Mutex<BTreeMap<String, Vec<Workflow>>>>;
 
 fn version(workflow: &Workflow, number: usize) -> v1::WorkflowVersion {
-    let digest = data_encoding::HEXLOWER.encode(&quorus_spec::canonical(workflow).1);
+    let digest = data_encoding::HEXLOWER.encode(&quorus_language::canonical(workflow).1);
     v1::WorkflowVersion { workflow: Some(workflow.clone()), version: number as u64, digest, ..Default::default() }
 }
 
@@ -58,7 +58,7 @@ fn registry(stored: &Stored) -> FakeNode {
             }
             let mut stored = for_apply.lock().unwrap();
             let mut versions = stored.get(&name).cloned().unwrap_or_default();
-            let digest = |workflow: &Workflow| quorus_spec::canonical(workflow).1;
+            let digest = |workflow: &Workflow| quorus_language::canonical(workflow).1;
             let changed = versions.last().is_none_or(|last| digest(last) != digest(&workflow));
             if changed {
                 versions.push(workflow.clone());

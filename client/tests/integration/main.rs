@@ -17,6 +17,7 @@ mod nodes;
 mod objectives;
 mod policies;
 mod process;
+mod released_paths;
 mod scenarios;
 mod tools;
 mod worker;

@@ -1,4 +1,4 @@
-// The format is that of `client/src/encryption`, so all libraries read each other's values.
+// The format is that of `client/sdk/src/encryption`, so all libraries read each other's values.
 
 import { createCipheriv, createDecipheriv, createHmac, randomBytes } from "node:crypto";
 import { type Environment, readText, splitList } from "./environment.js";

@@ -7,7 +7,7 @@ use quorus_node_request::{
     caller::{ALL_NAMESPACES, Caller, CallerKind},
     wire::{errors, errors::reason},
 };
-use quorus_spec::text::shell_word;
+use quorus_text::shell_word;
 use tonic::{Code, Status};
 
 use crate::{permission, permission::Permission, rules::LOCAL_ISSUER};

@@ -83,7 +83,7 @@ impl IssuerApi {
 
     /// The OAuth scopes that a login requests.
     pub fn scopes(&self, login: &LoginIssuer) -> String {
-        quorus_spec::login_scopes(&login.scopes, &self.description.scopes_supported)
+        quorus_language::login_scopes(&login.scopes, &self.description.scopes_supported)
     }
 
     /// Exchanges a grant for tokens. `grant` has its fields, such as an authorization code or a refresh token.

@@ -7,6 +7,7 @@ use std::{
 
 use jsonwebtoken::jwk::JwkSet;
 use quorus_engine::Formula;
+use quorus_language::CLAIMS;
 use quorus_node_request::{
     caller::{ALL_NAMESPACES, Caller, CallerKind},
     definitions::resource::INLINE_BYTES_MAX,
@@ -16,7 +17,6 @@ use quorus_proto::{
     log::ApiKey,
     v1::{AccessGrant, ClaimRule, TokenIssuer},
 };
-use quorus_spec::CLAIMS;
 use serde_json::Value;
 
 use crate::definition::fixed_keys;

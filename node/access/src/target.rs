@@ -51,7 +51,7 @@ pub(super) fn of(place: Place, message: &[u8]) -> Result<Target, DecodeError> {
             let workflow = match request.definition {
                 Some(Definition::Workflow(workflow)) => Some(workflow),
                 // The text is only read: whether it is valid depends on the templates of the cluster.
-                Some(Definition::Source(source)) => quorus_spec::read(&source.text, &source.name).workflow,
+                Some(Definition::Source(source)) => quorus_language::read(&source.text, &source.name).workflow,
                 None => None,
             };
             let named = workflow.and_then(|workflow| workflow.metadata).unwrap_or_default().namespace;
@@ -78,7 +78,7 @@ fn of_run(start: v1::StartRunRequest) -> Target {
 
 /// The namespace that a request means.
 pub(super) fn or_default(namespace: String) -> String {
-    if namespace.is_empty() { quorus_spec::DEFAULT_NAMESPACE.to_owned() } else { namespace }
+    if namespace.is_empty() { quorus_language::DEFAULT_NAMESPACE.to_owned() } else { namespace }
 }
 
 #[cfg(test)]

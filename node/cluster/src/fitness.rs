@@ -33,8 +33,8 @@ use quorus_raft::{
     disk::{Disk, DiskError, Order, Table},
     stored_shards,
 };
-use quorus_spec::text::shard_names;
 use quorus_tasks::{Restartable, Tasks};
+use quorus_text::shard_names;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quorus_engine::Principal;
 use quorus_node_request::{caller::ALL_NAMESPACES, wire::from_proto};
 use quorus_proto::v1;
-use quorus_spec::text::shell_word;
+use quorus_text::shell_word;
 use tonic::Status;
 
 use crate::{

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use prost_types::Timestamp;
-pub(crate) use quorus_spec::report::timestamp;
-use quorus_spec::{report::millis, text};
+use quorus_text as text;
+use quorus_views::report::millis;
+pub(crate) use quorus_views::report::timestamp;
 
 use crate::zone;
 

@@ -10,7 +10,7 @@ mod subject;
 
 use maud::{Markup, html};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 pub(super) use self::{
@@ -310,9 +310,9 @@ pub(super) fn overrides(command: &str, subject: &str, about: &'static str, is_ov
 
 /// How long the override of a form lasts. `None` if the form ends an override.
 pub(super) fn lasts(fields: &Params) -> Result<Option<prost_types::Duration>, Status> {
-    let wrong = |error: quorus_spec::DurationError| Status::invalid_argument(format!("{error}; {}", error.hint));
+    let wrong = |error: quorus_language::DurationError| Status::invalid_argument(format!("{error}; {}", error.hint));
     match fields.get("change") {
-        "override" => quorus_spec::parse_duration(fields.get("lasts").trim()).map(Some).map_err(wrong),
+        "override" => quorus_language::parse_duration(fields.get("lasts").trim()).map(Some).map_err(wrong),
         "end" => Ok(None),
         _ => Err(unknown()),
     }

@@ -34,7 +34,7 @@ impl Params {
 
     /// The namespace that the page is about.
     pub(super) fn namespace(&self) -> &str {
-        Some(self.get(NAMESPACE)).filter(|namespace| !namespace.is_empty()).unwrap_or(quorus_spec::DEFAULT_NAMESPACE)
+        Some(self.get(NAMESPACE)).filter(|namespace| !namespace.is_empty()).unwrap_or(quorus_language::DEFAULT_NAMESPACE)
     }
 
     /// True if the page is about all namespaces that the visitor may read.

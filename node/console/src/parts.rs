@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use prost_types::Timestamp;
 use quorus_proto::v1::{Principal, RunStatus, StepStatus};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use crate::{params::Params, zone};
@@ -189,7 +189,7 @@ pub(super) fn step_tone(status: StepStatus) -> Tone {
 
 /// The words for a status: `needs attention`.
 pub(super) fn run_words(status: RunStatus) -> String {
-    quorus_spec::states::run_status(status)
+    quorus_views::states::run_status(status)
 }
 
 pub(super) fn run_badge(status: RunStatus) -> Markup {

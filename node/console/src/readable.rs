@@ -10,7 +10,7 @@
 
 use std::{borrow::Cow, fmt::Write as _};
 
-use quorus_spec::text::after_colour;
+use quorus_text::after_colour;
 
 /// The isolates of Unicode. Those of users are escaped first, so the remaining ones are ours.
 const BEGIN_ESCAPE: char = '\u{2066}';

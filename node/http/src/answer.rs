@@ -12,9 +12,9 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost_reflect::{DynamicMessage, ReflectMessage as _, Value as Wire};
+use quorus_language::json::write;
 use quorus_node_base::observe::rpc::code_name;
 use quorus_node_request::wire::{errors, errors::reason};
-use quorus_spec::json::write;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
@@ -139,7 +139,7 @@ fn error(status: &Status) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use quorus_spec::render::POOL;
+    use quorus_language::render::POOL;
 
     use super::*;
 

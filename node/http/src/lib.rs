@@ -1,12 +1,12 @@
 //! The API with JSON at the HTTP port: `POST /v1/SERVICE/METHOD`. `docs/http.md` is its manual.
 //!
-//! One handler serves all methods. It converts the request with [`quorus_spec::json`], and calls the gRPC services within
+//! One handler serves all methods. It converts the request with [`quorus_language::json`], and calls the gRPC services within
 //! the process. So access rules, permits, forwarding and the audit log apply without any code here.
 //!
 //! - `request.rs`: checks a request, and converts it.
 //! - `answer.rs`: converts answers, streams and errors.
 //!
-//! Invariant: only the methods of [`quorus_spec::json::methods`] can be called, so none of those between nodes.
+//! Invariant: only the methods of [`quorus_language::json::methods`] can be called, so none of those between nodes.
 //! Invariant: only the headers that `request.rs` names reach the services. So a cookie is no credential, and nobody can
 //! send the metadata of a node.
 
@@ -29,10 +29,10 @@ use axum::{
     routing::any,
 };
 use futures::StreamExt as _;
+use quorus_language::json::DynamicCodec;
 use quorus_node_access::Access;
 use quorus_node_base::{config::HttpApiMode, observe::MeasureRpcs};
 use quorus_node_request::wire::{errors, errors::reason};
-use quorus_spec::json::DynamicCodec;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, body::Body, client::Grpc};
 use tower::{Layer as _, util::BoxCloneSyncService};

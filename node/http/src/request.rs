@@ -7,12 +7,13 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, header, request::Parts},
 };
 use prost_reflect::{DynamicMessage, MethodDescriptor};
+use quorus_language::json;
 use quorus_node_access::browser::{Sender, is_looked_up, sender};
 use quorus_node_base::{aside, config::HttpApiMode, connection::ConnectedPeer, net::charset};
 use quorus_node_request::costly::turns_of;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, errors::reason};
 use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
-use quorus_spec::{json, text::cut};
+use quorus_text::cut;
 use tonic::{
     Code, Request, Status,
     metadata::{MetadataMap, MetadataValue},
@@ -114,7 +115,7 @@ fn with_metadata<M>(message: M, head: &Parts) -> Result<Request<M>, Status> {
         request.metadata_mut().insert_bin(REASON_METADATA, MetadataValue::from_bytes(reason.as_bytes()));
     }
     if !timeout.is_empty() {
-        let timeout = quorus_spec::parse_duration(&timeout).ok().and_then(|timeout| Duration::try_from(timeout).ok());
+        let timeout = quorus_language::parse_duration(&timeout).ok().and_then(|timeout| Duration::try_from(timeout).ok());
         let timeout =
             timeout.filter(|timeout| !timeout.is_zero()).ok_or_else(|| invalid("Quorus-Timeout", "must be a duration such as 30s"))?;
         request.set_timeout(timeout.min(LONG_TIMEOUT));

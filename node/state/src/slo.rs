@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use quorus_engine::{Millis, RunInfo, Timestamp};
-use quorus_spec::{DEFAULT_NAMESPACE, Objective};
+use quorus_language::{DEFAULT_NAMESPACE, Objective};
 
 use crate::limits::{Meter, MeterOwner};
 

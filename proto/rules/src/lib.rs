@@ -4,6 +4,7 @@
 //! - `payload`: which values can be stored.
 //! - `duration`: how durations are written.
 //! - `pause`: how long to wait before the next try.
+//! - `words`: how messages cut texts and count things.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -11,11 +12,13 @@ mod duration;
 mod pause;
 mod payload;
 mod placement;
+mod words;
 
 pub use duration::{DurationError, parse_duration};
 pub use pause::{Backoff, doubling_pause};
 pub use payload::{PAYLOAD_BYTES_MAX, PayloadFault, check_payload, is_json, wide_integers_as_texts};
 pub use placement::{RunHash, derived_run_id};
+pub use words::{cut, plural};
 
 /// Begin of the text that stands for an encrypted value. After it come the id of the key, a colon,
 /// the encrypted data and `}}`.

@@ -19,7 +19,7 @@ const SECOND_MAX: i64 = 253_402_300_799;
 
 static SCHEDULE: LazyLock<Schedule> = LazyLock::new(|| {
     let text = "{api_version: quorus/v1, kind: Schedule, metadata: {name: a}, spec: {cron: '@daily', run: {workflow: a}}}";
-    quorus_spec::read_resource(text, "", schedule::KIND).unwrap()
+    quorus_language::read_resource(text, "", schedule::KIND).unwrap()
 });
 
 fn seeds() -> Vec<Vec<u8>> {

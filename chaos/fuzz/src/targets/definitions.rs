@@ -3,9 +3,9 @@
 //! Each mistake has a position within the text, and can be shown. A valid workflow is printed so that it reads back as the
 //! same. A valid schedule or trigger can be read from its stored bytes.
 
+use quorus_language::{Diagnostic, ReadResource, Schema};
 use quorus_node_request::definitions::{calendar::Calendar, maintenance, notifier::Notifier, schedule, trigger};
 use quorus_proto::v1;
-use quorus_spec::{Diagnostic, ReadResource, Schema};
 use serde_json::Value;
 
 use crate::{NOW, Target, seeds};
@@ -20,7 +20,7 @@ fn words() -> Vec<String> {
          .inf .nan 0x1f 0o7 1e999 -1 4294967296 18446744073709551616 1.5s 99999d 1MiB ${ $${ ${input.a} ${steps.a.output} ${item} \
          ${secrets.a} $ref #/$defs/a",
     );
-    let members = quorus_spec::messages().into_iter().flat_map(|message| quorus_spec::members(&message).unwrap_or_default());
+    let members = quorus_language::messages().into_iter().flat_map(|message| quorus_language::members(&message).unwrap_or_default());
     words.extend(members.map(|member| member.name));
     words.sort();
     words.dedup();
@@ -29,11 +29,11 @@ fn words() -> Vec<String> {
 
 fn check(input: &[u8]) -> bool {
     let Ok(text) = str::from_utf8(input) else { return false };
-    let resources = quorus_spec::read_resources(text, NAME);
+    let resources = quorus_language::read_resources(text, NAME);
     resources.iter().for_each(|resource| check_diagnostics(&resource.diagnostics, text));
     let mut is_valid = resources.iter().filter(|resource| check_resource(resource).unwrap_or(false)).count() > 0;
-    if resources.iter().any(|resource| resource.kind == quorus_spec::KIND) {
-        for loaded in quorus_spec::load_all(text, NAME) {
+    if resources.iter().any(|resource| resource.kind == quorus_language::KIND) {
+        for loaded in quorus_language::load_all(text, NAME) {
             check_diagnostics(loaded.as_ref().map_or_else(|mistakes| mistakes, |loaded| &loaded.warnings), text);
             match loaded {
                 Ok(loaded) => {
@@ -60,17 +60,20 @@ fn check_diagnostics(diagnostics: &[Diagnostic], text: &str) {
 }
 
 fn check_workflow(workflow: &v1::Workflow) {
-    let printed = quorus_spec::to_yaml(workflow);
-    let read = quorus_spec::read(&printed, NAME);
+    let printed = quorus_language::to_yaml(workflow);
+    let read = quorus_language::read(&printed, NAME);
     assert!(read.is_ok(), "what was printed can't be read: {:?}\n{printed}", read.diagnostics);
-    assert!(quorus_spec::canonical(&read.workflow.unwrap()) == quorus_spec::canonical(workflow), "this is another workflow:\n{printed}");
+    assert!(
+        quorus_language::canonical(&read.workflow.unwrap()) == quorus_language::canonical(workflow),
+        "this is another workflow:\n{printed}"
+    );
 }
 
 /// Applies the schema of the input to its own defaults, as a start without an input does.
 fn check_schema(schema: &Value) {
-    let mut input = quorus_spec::with_defaults(schema, &Value::Null).unwrap_or_default();
+    let mut input = quorus_language::with_defaults(schema, &Value::Null).unwrap_or_default();
     Schema::compile(schema).unwrap().violations(&input);
-    quorus_spec::redact(schema, &mut input);
+    quorus_language::redact(schema, &mut input);
 }
 
 /// Checks a definition that is no workflow, as a node does. True if it is valid, `None` if it can't be read.
@@ -96,20 +99,20 @@ fn check_resource(resource: &ReadResource) -> Option<bool> {
         }
         "Calendar" => {
             let message = resource.decode().ok()?;
-            let is_valid = quorus_spec::calendar_problems(&message).is_empty();
+            let is_valid = quorus_language::calendar_problems(&message).is_empty();
             assert!(!is_valid || Calendar::new(message).left_out_until(NOW).is_none_or(|end| end > NOW));
             is_valid
         }
         "Notifier" => {
             let message = resource.decode().ok()?;
-            let is_valid = quorus_spec::notifier_problems(&message).is_empty();
+            let is_valid = quorus_language::notifier_problems(&message).is_empty();
             assert!(!is_valid || !Notifier::new(message).receivers().is_empty());
             is_valid
         }
-        "Policy" => quorus_spec::compile_policy(&resource.decode().ok()?).is_ok(),
-        "Limit" => quorus_spec::limit_problems(&resource.decode().ok()?).is_empty(),
-        "Slo" => quorus_spec::slo_problems(&resource.decode().ok()?).is_empty(),
-        "Access" => quorus_spec::access_problems(&resource.decode().ok()?).is_empty(),
+        "Policy" => quorus_language::compile_policy(&resource.decode().ok()?).is_ok(),
+        "Limit" => quorus_language::limit_problems(&resource.decode().ok()?).is_empty(),
+        "Slo" => quorus_language::slo_problems(&resource.decode().ok()?).is_empty(),
+        "Access" => quorus_language::access_problems(&resource.decode().ok()?).is_empty(),
         _ => false,
     })
 }

@@ -3,15 +3,15 @@
 //! Both are written so that they read back as the same, a filter also at another time. A mistake has a column within the text.
 
 use quorus_engine::Timestamp;
+use quorus_language::{format_duration, parse_duration};
 use quorus_node_state::query;
-use quorus_spec::{format_duration, parse_duration};
 
 use crate::{NOW, Target, seeds};
 
 pub(super) const TARGET: Target = Target { name: "filters", check, seeds, words };
 
 fn seeds() -> Vec<Vec<u8>> {
-    seeds::bytes(["node/state/src/query/tests.rs", "node/engine/src/expr/duration.rs"].map(seeds::quoted_in_tests).concat())
+    seeds::bytes(["node/state/src/query/tests.rs", "node/shared/engine/src/expr/duration.rs"].map(seeds::quoted_in_tests).concat())
 }
 
 fn words() -> Vec<String> {

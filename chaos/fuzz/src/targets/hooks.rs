@@ -34,7 +34,7 @@ const FORMATS: [(EventFormat, AlertUnit); 4] = [
 
 static TRIGGER: LazyLock<Definition> = LazyLock::new(|| {
     let text = "{api_version: quorus/v1, kind: Trigger, metadata: {name: a}, spec: {auth: {unsigned: true}, start: {workflow: a}}}";
-    let definition = trigger::compile(&quorus_spec::read_resource(text, "", trigger::KIND).unwrap()).unwrap();
+    let definition = trigger::compile(&quorus_language::read_resource(text, "", trigger::KIND).unwrap()).unwrap();
     // With this format, the times of alerts are read, too.
     Definition { format: EventFormat::Alertmanager, ..definition }
 });

@@ -2,15 +2,15 @@
 //!
 //! What is read is written as one line of JSON, which reads back as the same.
 
+use quorus_language::json::{methods, read, write};
 use quorus_proto::REFERENCE_ENCODING;
-use quorus_spec::json::{methods, read, write};
 
 use crate::{Target, seeds};
 
 pub(super) const TARGET: Target = Target { name: "requests", check, seeds, words };
 
 fn seeds() -> Vec<Vec<u8>> {
-    let texts = seeds::quoted_in_tests("node/spec/tests/integration/json.rs");
+    let texts = seeds::quoted_in_tests("node/shared/language/tests/integration/json.rs");
     seeds::bytes(texts.into_iter().filter(|text| text.starts_with('{')))
 }
 

@@ -17,7 +17,7 @@ const MARK: &str = "7350918264";
 
 fn seeds() -> Vec<Vec<u8>> {
     let with_one_value = |text: String| (2..=5).fold(text, |text, number| text.replace(&format!("<{number}>"), VALUE));
-    seeds::bytes(seeds::quoted_in_tests("node/engine/src/shell/mod.rs").into_iter().map(with_one_value))
+    seeds::bytes(seeds::quoted_in_tests("node/shared/engine/src/shell/mod.rs").into_iter().map(with_one_value))
 }
 
 fn words() -> Vec<String> {

@@ -22,8 +22,8 @@ static DOCUMENT: LazyLock<Arc<Value>> = LazyLock::new(|| {
 });
 
 fn seeds() -> Vec<Vec<u8>> {
-    let mut texts = seeds::quoted_in_tests("node/engine/src/tests/functions.rs");
-    texts.extend(seeds::quoted_in_tests("node/engine/src/expr").into_iter().filter(|text| text.contains(['$', '('])));
+    let mut texts = seeds::quoted_in_tests("node/shared/engine/src/tests/functions.rs");
+    texts.extend(seeds::quoted_in_tests("node/shared/engine/src/expr").into_iter().filter(|text| text.contains(['$', '('])));
     // The examples in the tables of functions.
     texts.extend(seeds::files("docs/functions.md", "md").concat().split('`').skip(1).step_by(2).map(|code| code.replace("\\|", "|")));
     texts.push("https://|user|@|host|:8080/a/|b%2f/c|?d=|e&f|&|g=h|#i".to_owned());

@@ -72,7 +72,7 @@ fn definition(name: &str, number: usize) -> v1::AnyDefinition {
     let text = format!(
         "api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}, description: '{number}'}}\nspec: {{steps: [{{id: a, set: 1}}]}}"
     );
-    let workflow = quorus_spec::load(&text, name).ok().map(|loaded| loaded.workflow);
+    let workflow = quorus_language::load(&text, name).ok().map(|loaded| loaded.workflow);
     v1::AnyDefinition { definition: workflow.map(v1::any_definition::Definition::Workflow) }
 }
 

@@ -98,8 +98,8 @@ pub(crate) async fn run(counter: Counter, scene: Arc<Scene>) -> turmoil::Result 
 
 pub(super) fn definition((kind, name, spec): (&str, &str, &str)) -> v1::AnyDefinition {
     let text = format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}");
-    let trigger = quorus_spec::read_resources(&text, name).first().and_then(|read| read.decode().ok()).map(Definition::Trigger);
-    v1::AnyDefinition { definition: trigger.or_else(|| Some(Definition::Workflow(quorus_spec::load(&text, name).ok()?.workflow))) }
+    let trigger = quorus_language::read_resources(&text, name).first().and_then(|read| read.decode().ok()).map(Definition::Trigger);
+    v1::AnyDefinition { definition: trigger.or_else(|| Some(Definition::Workflow(quorus_language::load(&text, name).ok()?.workflow))) }
 }
 
 /// Kills the leader of group 0 or of a shard for a moment. False if there is none.

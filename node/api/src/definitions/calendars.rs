@@ -23,7 +23,7 @@ impl Kind for v1::Calendar {
     }
 
     async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
-        kind::refuse(quorus_spec::calendar_problems(self))
+        kind::refuse(quorus_language::calendar_problems(self))
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {

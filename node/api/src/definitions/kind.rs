@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use futures::FutureExt as _;
 use quorus_engine::Principal;
+use quorus_language::applying;
 use quorus_node_request::wire::from_proto;
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors};
 use quorus_node_service::{ServiceContext, system::change::named};
@@ -18,7 +19,6 @@ use quorus_node_state::{
 };
 use quorus_proto::log::ChangeResource;
 use quorus_proto::v1;
-use quorus_spec::applying;
 use tonic::{Request, Status};
 
 /// The namespace and the name of a definition. The namespace is empty if the whole cluster shares the kind.
@@ -90,7 +90,7 @@ pub(crate) async fn apply<K: Kind, R>(
 /// Refuses a definition that has mistakes, or that needs a newer format.
 pub(crate) async fn check<K: Kind>(context: &ServiceContext, definition: &K) -> Result<(), Status> {
     definition.check(context).await?;
-    require_format(context, K::SINCE, &format!("a definition of the kind {} can be stored", quorus_spec::kind_name(K::NAME))).await
+    require_format(context, K::SINCE, &format!("a definition of the kind {} can be stored", quorus_language::kind_name(K::NAME))).await
 }
 
 /// Returns whether a command has changed something, and the revision.

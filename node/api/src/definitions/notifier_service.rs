@@ -27,8 +27,8 @@ impl Kind for v1::Notifier {
     }
 
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
-        kind::refuse(quorus_spec::notifier_problems(self))?;
-        let condition = self.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_spec::NOTIFIER_ROOTS).ok());
+        kind::refuse(quorus_language::notifier_problems(self))?;
+        let condition = self.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_language::NOTIFIER_ROOTS).ok());
         check_extension(context, condition.and_then(|condition| condition.extension())).await?;
         if self.spec.as_ref().is_some_and(|spec| spec.group_by != 0) {
             require_format(context, Format::V4, "the field `group_by` can be used").await?;

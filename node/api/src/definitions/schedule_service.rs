@@ -416,7 +416,7 @@ impl Checked {
         let known = state.workflow(&key.namespace, &run.workflow, run.workflow_version).map_err(|error| errors::internal(&error))?;
         if known.is_none() {
             let message = format!("workflow `{}` is not applied yet; firings fail until it is", run.workflow);
-            problems.push(quorus_spec::Problem::error("spec.run.workflow", "unknown-workflow", message));
+            problems.push(quorus_language::Problem::error("spec.run.workflow", "unknown-workflow", message));
         }
         if let Some(version) = known {
             let plan = context.plans.compile(&version.digest, version.workflow.clone()).map_err(|error| errors::internal(&error))?;
@@ -426,13 +426,13 @@ impl Checked {
             });
             if let Err(why) = checked {
                 let message = format!("workflow `{}` can't be started with this input, so firings fail: {why}", run.workflow);
-                problems.push(quorus_spec::Problem::error("spec.run.input", "unfit-input", message));
+                problems.push(quorus_language::Problem::error("spec.run.input", "unfit-input", message));
             }
         }
 
         for (index, name) in definition.not_on.iter().enumerate().filter(|(_, name)| !book.calendars.contains_key(*name)) {
             let message = format!("calendar `{name}` is not applied yet; the schedule fires on its days until it is");
-            problems.push(quorus_spec::Problem::error(format!("spec.not_on[{index}]"), "unknown-calendar", message));
+            problems.push(quorus_language::Problem::error(format!("spec.not_on[{index}]"), "unknown-calendar", message));
         }
         Ok(problems.into_iter().map(|problem| v1::Problem { warning: true, ..resource::wire(problem) }).collect())
     }

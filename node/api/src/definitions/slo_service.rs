@@ -35,7 +35,7 @@ impl Kind for v1::Slo {
     }
 
     async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
-        kind::refuse(quorus_spec::slo_problems(self))
+        kind::refuse(quorus_language::slo_problems(self))
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {

@@ -4,6 +4,7 @@
 
 use prost::Message as _;
 use quorus_engine::Principal;
+use quorus_language::{Library, Problem, copy_digest, copy_of};
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::{
     caller,
@@ -27,7 +28,7 @@ use quorus_proto::{
     log::ChangeTemplate,
     v1::{self, StepTemplate, template_service_server::TemplateService},
 };
-use quorus_spec::{Library, Problem, copy_digest, copy_of, text::plural};
+use quorus_text::plural;
 use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
@@ -50,14 +51,14 @@ impl Kind for StepTemplate {
         if problems.iter().any(|problem| !problem.warning) {
             return Err(refused(&problems));
         }
-        check_format(context, quorus_spec::needed_format(&library.user_of(self))).await
+        check_format(context, quorus_language::needed_format(&library.user_of(self))).await
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {
         Ok(SystemCommand::ChangeTemplate(ChangeTemplate {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
-            template: definition.as_ref().map(quorus_spec::canonical_template).unwrap_or_default().into(),
+            template: definition.as_ref().map(quorus_language::canonical_template).unwrap_or_default().into(),
             principal: Some(codec::principal_to_proto(principal)),
         }))
     }

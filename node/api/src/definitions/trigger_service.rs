@@ -308,7 +308,7 @@ impl Api {
                 .clone()
                 .filter(|_| !matches!(definition.source, Source::Posts))
                 .map(|failure| v1::TriggerFailure { since: Some(to_proto::time(Timestamp(failure.since_ms))), message: failure.message }),
-            warnings: warning.into_iter().chain(of_secret.map(quorus_spec::Problem::as_warning)).map(resource::wire).collect(),
+            warnings: warning.into_iter().chain(of_secret.map(quorus_language::Problem::as_warning)).map(resource::wire).collect(),
         })
     }
 
@@ -356,7 +356,7 @@ impl Checked {
         {
             let path = if definition.signal.is_some() { "spec.signal.start.workflow" } else { "spec.start.workflow" };
             let message = format!("workflow `{}` is not applied yet; events are refused until it is", start.workflow);
-            warnings.push(quorus_spec::Problem::error(path, "unknown-workflow", message));
+            warnings.push(quorus_language::Problem::error(path, "unknown-workflow", message));
         }
         let others = match &definition.source {
             Source::Posts => &[],
@@ -366,13 +366,13 @@ impl Checked {
         for workflow in others {
             if state.workflow(namespace, workflow, 0).map_err(|error| errors::internal(&error))?.is_none() {
                 let message = format!("workflow `{workflow}` is not applied yet, so the trigger gets no events from it");
-                warnings.push(quorus_spec::Problem::error("spec", "unknown-workflow", message));
+                warnings.push(quorus_language::Problem::error("spec", "unknown-workflow", message));
             }
         }
         warnings.extend(recursion::trigger_cycle(context, state, (namespace, &self.apply.name), definition)?);
         if definition.auth.unsigned && !context.access.is_secure() {
             let message = "whoever reaches the HTTP port can start or signal runs";
-            warnings.push(quorus_spec::Problem::error("spec.auth.unsigned", "unsigned", message));
+            warnings.push(quorus_language::Problem::error("spec.auth.unsigned", "unsigned", message));
         }
         Ok(warnings.into_iter().map(|problem| resource::wire(problem.as_warning())).collect())
     }
@@ -385,7 +385,7 @@ fn secret_problem(
     namespace: &str,
     applied_by: Option<&log::Principal>,
     definition: &Definition,
-) -> Option<quorus_spec::Problem> {
+) -> Option<quorus_language::Problem> {
     let is_strict = context.system.has_strict_rules();
     let why =
         secret::not_allowed(context, rules, namespace, applied_by, &definition.auth).filter(|_| is_strict || context.access.is_secure())?;
@@ -395,7 +395,7 @@ fn secret_problem(
         format!("so the trigger takes no events after {STRICT_RULES}")
     };
     let hint = "a cluster-admin can write such a rule, see `quorus secrets apply --help`, or apply the trigger";
-    Some(quorus_spec::Problem::error("spec.auth", "secret-not-allowed", format!("{why}, {effect}")).with_hint(hint))
+    Some(quorus_language::Problem::error("spec.auth", "secret-not-allowed", format!("{why}, {effect}")).with_hint(hint))
 }
 
 fn compiled(state: &StoredTrigger) -> Result<(v1::Trigger, Definition), Status> {

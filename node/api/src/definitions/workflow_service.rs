@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::{PlannedStep, RunInfo};
+use quorus_language::Library;
 use quorus_node_request::{
     definitions::resource,
     labels, origin,
@@ -28,7 +29,6 @@ use quorus_node_state::{
 };
 use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
 use quorus_raft::Group;
-use quorus_spec::Library;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use crate::{Api, flow::queue_service::switched};
@@ -50,7 +50,7 @@ pub(super) struct Checked {
 impl Checked {
     /// The command that stores the workflow.
     pub(super) fn command(&self, principal: quorus_engine::Principal) -> SystemCommand {
-        let ((workflow, digest), (namespace, name)) = (quorus_spec::canonical(&self.workflow), names(Some(&self.workflow)));
+        let ((workflow, digest), (namespace, name)) = (quorus_language::canonical(&self.workflow), names(Some(&self.workflow)));
         SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal }
     }
 
@@ -69,8 +69,9 @@ impl Checked {
                 None => continue,
             };
             let hint = format!("a cluster-operator can add `{}` to the `namespaces` of the limit", self.plan.namespace);
-            warnings
-                .push(resource::wire(quorus_spec::Problem::error("spec.steps", "limit-namespaces", message).with_hint(hint).as_warning()));
+            warnings.push(resource::wire(
+                quorus_language::Problem::error("spec.steps", "limit-namespaces", message).with_hint(hint).as_warning(),
+            ));
         }
         warnings
     }
@@ -98,7 +99,7 @@ impl WorkflowService for Api {
         // message.
         let (namespace, name) = names(Some(&checked.workflow));
         origin::is_about(&namespace, &name);
-        change::check_format(&self.context, quorus_spec::needed_format(&checked.workflow)).await?;
+        change::check_format(&self.context, quorus_language::needed_format(&checked.workflow)).await?;
         change::check_reason(&self.context).await?;
         let of_cluster = checked.warnings_in(&self.context, &self.context.draft(&[])?);
         checked.warnings.extend(of_cluster);
@@ -193,7 +194,7 @@ impl WorkflowService for Api {
         let _permit = self.context.admission.change()?;
         let group = self.context.system_group()?;
         let deleted = DefinitionKey {
-            kind: quorus_spec::applying::Kind::of::<Workflow>(),
+            kind: quorus_language::applying::Kind::of::<Workflow>(),
             namespace: message.namespace.clone(),
             name: message.name.clone(),
         };
@@ -245,12 +246,12 @@ impl WorkflowService for Api {
             schemas::check_input(&plan, Some(&from_proto::payload(input)))?;
         }
         let (rules, hosts) =
-            (self.context.dispatcher.rules(), hosts_by_step(&quorus_spec::to_json_value(&quorus_spec::expanded(&workflow))));
+            (self.context.dispatcher.rules(), hosts_by_step(&quorus_language::to_json_value(&quorus_language::expanded(&workflow))));
         let (namespace, name) = names(Some(&workflow));
         let run = RunInfo { namespace, workflow: name, labels: plan.labels.clone(), ..RunInfo::default() };
         let step = |step| v1::PlannedStep {
             limits: with_matching(rules.foreseen(step, &hosts), &rules, step, &run),
-            ..quorus_spec::planned_step(&plan, step)
+            ..quorus_language::planned_step(&plan, step)
         };
         let mut answer = v1::PlanWorkflowResponse {
             problems: warnings,
@@ -272,7 +273,7 @@ impl Api {
         checked: &Checked,
         message: &v1::ApplyWorkflowRequest,
     ) -> Option<Result<v1::ApplyWorkflowResponse, Status>> {
-        let (_, digest) = quorus_spec::canonical(&checked.workflow);
+        let (_, digest) = quorus_language::canonical(&checked.workflow);
         let principal = from_proto::principal(message.principal.clone());
         // Only the leader judges, so that each verdict is counted once. A new leader may not have applied all policies yet.
         if !group.leadership().borrow().here {
@@ -321,7 +322,7 @@ impl Api {
             &caller,
             true,
         )?);
-        let (_, digest) = quorus_spec::canonical(&checked.workflow);
+        let (_, digest) = quorus_language::canonical(&checked.workflow);
         let (namespace, name) = names(Some(&checked.workflow));
         let latest = self.context.system.workflow(&namespace, &name, 0).map_err(|error| errors::internal(&error))?;
         let changed = latest.as_ref().is_none_or(|latest| latest.digest != digest);
@@ -372,7 +373,7 @@ async fn check_with_templates(
     let mut library = Library::new(namespace);
     let workflow = match &definition {
         Some(DefinitionSource::Message(workflow)) => Some(Workflow::clone(workflow)),
-        Some(DefinitionSource::Text(source)) if source.text.contains("use") => quorus_spec::read(&source.text, &source.name).workflow,
+        Some(DefinitionSource::Text(source)) if source.text.contains("use") => quorus_language::read(&source.text, &source.name).workflow,
         _ => None,
     };
     if let Some(mut workflow) = workflow
@@ -383,7 +384,7 @@ async fn check_with_templates(
     }
     let mut checked = match check(definition, &library) {
         // The default namespace is not written, so that the digest is the same with and without it.
-        Ok(checked) if !["", quorus_spec::DEFAULT_NAMESPACE].contains(&namespace) => checked,
+        Ok(checked) if !["", quorus_language::DEFAULT_NAMESPACE].contains(&namespace) => checked,
         other => return Ok(other),
     };
     let metadata = checked.workflow.metadata.get_or_insert_default();
@@ -415,7 +416,7 @@ pub(super) fn check(definition: Option<DefinitionSource>, library: &Library) -> 
         },
         Some(DefinitionSource::Message(mut workflow)) => {
             library.complete(&mut workflow);
-            let (plan, problems) = quorus_spec::check_new(&workflow);
+            let (plan, problems) = quorus_language::check_new(&workflow);
             let warnings = problems.into_iter().map(resource::wire).collect();
             match plan {
                 Some(plan) => Ok(Checked { workflow: *workflow, plan: plan.into(), warnings }),
@@ -442,7 +443,7 @@ fn version(stored: &WorkflowVersion) -> Result<v1::WorkflowVersion, Status> {
 /// The namespace and the name of a definition. Without a namespace, the default one.
 fn names(workflow: Option<&Workflow>) -> (String, String) {
     let metadata = workflow.and_then(|workflow| workflow.metadata.clone()).unwrap_or_default();
-    let namespace = if metadata.namespace.is_empty() { quorus_spec::DEFAULT_NAMESPACE.to_owned() } else { metadata.namespace };
+    let namespace = if metadata.namespace.is_empty() { quorus_language::DEFAULT_NAMESPACE.to_owned() } else { metadata.namespace };
     (namespace, metadata.name)
 }
 

@@ -20,7 +20,7 @@ impl ConcurrencyService for Api {
         let v1::ListConcurrencyRequest { mut namespace, workflow, page_size, page_token } = request.into_inner();
         let _permit = self.context.admission.read()?;
         if namespace.is_empty() {
-            namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+            namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
         }
         // A token has the last key. For a caller who may not see keys, it has their number.
         let skipped = page_token.parse::<u32>().unwrap_or(0) as usize;

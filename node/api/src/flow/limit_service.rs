@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 
 use quorus_engine::Principal;
+use quorus_language::{KeyTemplate, Problem};
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
 use quorus_node_request::{
@@ -21,7 +22,6 @@ use quorus_node_state::{
 };
 use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_service_server::LimitService};
 use quorus_raft::NodeId;
-use quorus_spec::{KeyTemplate, Problem};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
@@ -39,7 +39,7 @@ impl Kind for v1::Limit {
     }
 
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
-        kind::refuse(quorus_spec::limit_problems(self))?;
+        kind::refuse(quorus_language::limit_problems(self))?;
         let limit = stored(self.clone())?;
         if matches!(limit.target, LimitTarget::Match(_)) {
             require_format(context, Format::V4, "the field `match` of a limit can be used").await?;

@@ -17,7 +17,7 @@ use quorus_node_workers::gateway::{Gateway, WorkerSession};
 use quorus_proto::v1::{
     RegisterWorker, WorkRequest, WorkResponse, WorkerRegistered, work_request, work_response, worker_service_server::WorkerService,
 };
-use quorus_spec::text::shell_word;
+use quorus_text::shell_word;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status, Streaming};
 

@@ -64,7 +64,7 @@ pub(crate) async fn list(
 ) -> Result<v1::ListApprovalsResponse, Status> {
     let size_limit = request_context.size_limit()?;
     if message.namespace.is_empty() {
-        message.namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+        message.namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
     }
     let namespace = message.namespace.clone();
     let mut page = gather(context, request_context, message).await?;

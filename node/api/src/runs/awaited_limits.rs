@@ -3,7 +3,7 @@
 use quorus_node_request::wire::to_proto;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::limits::LimitRef;
-use quorus_spec::text::{amount, time};
+use quorus_text::{amount, time};
 
 /// What a task waits for that has no permit of these limits yet.
 pub(super) fn reason(context: &ServiceContext, limits: &[LimitRef]) -> String {

@@ -10,7 +10,7 @@ use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::wire::{errors, to_proto};
 use quorus_node_state::store::{LoadedRun, ShardStore};
 use quorus_proto::v1;
-use quorus_spec::text::{self, between, cut, with_secrets_masked};
+use quorus_text::{self as text, between, cut, with_secrets_masked};
 use serde_json::Value;
 use tonic::Status;
 

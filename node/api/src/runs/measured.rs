@@ -3,7 +3,7 @@
 //! Both are data of the run, so callers who may not see data get neither.
 
 use quorus_engine::{BuiltIn, Payload, PlannedStep, StepState};
-use quorus_spec::text::brief;
+use quorus_text::brief;
 use serde_json::Value;
 
 use super::commands::visible;

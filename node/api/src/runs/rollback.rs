@@ -1,11 +1,9 @@
 //! Says what the rollback of a run has undone, and what remains.
 
 use quorus_engine::{Compensation, Phase, Plan, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
+use quorus_language::has_effect;
 use quorus_node_state::store::LoadedRun;
-use quorus_spec::{
-    has_effect,
-    text::{Reason, RollbackLine},
-};
+use quorus_text::{Reason, RollbackLine};
 
 use super::steps::{belongs, compensation_of};
 

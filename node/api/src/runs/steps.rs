@@ -10,7 +10,7 @@ use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, RunStatus, StepId, Ste
 use quorus_node_request::wire::to_proto::{failure, payload, phase_name, principal, run_status, skip_cause, step_status, time};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
-use quorus_spec::states::scope_compensation;
+use quorus_views::states::scope_compensation;
 
 use super::captions;
 

@@ -4,7 +4,7 @@ use quorus_engine::{EventKind, PolicyVerdict, PolicyViolation, StepId};
 use quorus_node_request::wire::{errors, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::store::{LoadedRun, ShardStore};
-use quorus_spec::text::{self, Reason};
+use quorus_text::{self as text, Reason};
 use tonic::Status;
 
 /// Maximum number of events that are searched for violations.

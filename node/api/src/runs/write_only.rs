@@ -12,12 +12,12 @@ use serde_json::Value;
 
 /// Converts the input of a run, without its `writeOnly` values.
 pub(crate) fn shown_input(plan: &Plan, input: &Payload) -> v1::Payload {
-    let Some(schema) = plan.input_schema.as_ref().filter(|schema| quorus_spec::has_write_only(schema)) else {
+    let Some(schema) = plan.input_schema.as_ref().filter(|schema| quorus_language::has_write_only(schema)) else {
         return to_proto::payload(input);
     };
     match serde_json::from_slice::<Value>(&input.data) {
         Ok(mut value) => {
-            quorus_spec::redact(schema, &mut value);
+            quorus_language::redact(schema, &mut value);
             to_proto::payload(&Payload::json(&value))
         }
         Err(_) => v1::Payload::default(),

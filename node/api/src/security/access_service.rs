@@ -50,9 +50,9 @@ impl Kind for v1::Access {
 
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         let issuer = self.spec.as_ref().and_then(|spec| spec.issuer.as_ref());
-        kind::refuse(quorus_spec::access_problems(self).into_iter().chain(issuer.into_iter().flat_map(issuer_problems)).collect())?;
+        kind::refuse(quorus_language::access_problems(self).into_iter().chain(issuer.into_iter().flat_map(issuer_problems)).collect())?;
         let Some(issuer) = issuer else { return Ok(()) };
-        let extension = issuer.rules.iter().find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension());
+        let extension = issuer.rules.iter().find_map(|rule| Formula::compile(&rule.when, &[quorus_language::CLAIMS]).ok()?.extension());
         check_extension(context, extension).await?;
         let Some(field) = field_of_format_4(issuer) else { return Ok(()) };
         require_format(context, Format::V4, &format!("the field `{field}` can be used")).await
@@ -191,7 +191,7 @@ impl AccessService for Api {
             return Ok(Response::new(v1::CheckAccessResponse { allowed: true, reason }));
         }
         if namespace.is_empty() {
-            namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+            namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
         }
         let own = caller::serving(|serving| serving.caller.clone()).unwrap_or_default();
         let asked = if who.is_empty() || who == own.who() {

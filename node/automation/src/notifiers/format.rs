@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorus_node_workers::executors::{CloudEvent, STRUCTURED};
 use quorus_proto::v1::{HttpReceiver, NotifierEvent, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver};
-use quorus_spec::text::cut;
+use quorus_text::cut;
 use serde_json::{Value, json};
 
 use super::message::{Message, name_of};

@@ -13,7 +13,7 @@ use quorus_proto::{
     log::{Notice, NoticeCause, NoticeSubject},
     v1::{Metadata, NotifierEvent, Workflow},
 };
-use quorus_spec::text::{cut, named, shell_word};
+use quorus_text::{cut, named, shell_word};
 
 /// All characters that must be encoded in a path segment of a URL.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -18,8 +18,8 @@ use quorus_proto::{
     log::{ChangeResource, NoticeCause, NoticeSubject},
     v1::{NotifierEvent, Slo},
 };
-use quorus_spec::text::shell_word;
 use quorus_tasks::Restartable;
+use quorus_text::shell_word;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;

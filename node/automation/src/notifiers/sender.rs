@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorus_engine::{UrlPart, UrlValue, build_url};
+use quorus_language::secrets_in;
 use quorus_node_base::net::http_url;
 use quorus_node_leader::actors::secret_places;
 use quorus_node_service::ServiceContext;
@@ -11,7 +12,6 @@ use quorus_node_state::system::{SecretBook, SystemStore};
 use quorus_node_workers::executors::{NotTaken, OperatorClient};
 use quorus_proto::v1::{NotifierReceiver, Task, notifier_receiver::Receiver};
 use quorus_secrets::{Resolved, Secrets, marker};
-use quorus_spec::secrets_in;
 use reqwest::{
     Url,
     header::{HeaderMap, HeaderName, HeaderValue},

@@ -3,6 +3,7 @@
 //! A schedule stores only the ids of its active runs. So the id of a run says which backfill started it.
 
 use quorus_engine::Timestamp;
+use quorus_language::calendar_day;
 use quorus_node_request::{
     definitions::{
         resource::short_hash,
@@ -16,7 +17,6 @@ use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, Principal, ScheduleRange, StoredSchedule, schedule_changed::Verdict},
     v1::{BackfillScheduleRequest, CancelBackfillRequest, CancelBackfillResponse},
 };
-use quorus_spec::calendar_day;
 use tonic::Status;
 
 use super::{decide::reason, driver, firing, view::millis};

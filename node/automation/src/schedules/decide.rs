@@ -22,7 +22,7 @@ use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, ScheduleRange, StoredPause, StoredSchedule},
     v1::Principal,
 };
-use quorus_spec::text::cut;
+use quorus_text::cut;
 
 use super::backfill;
 

@@ -20,7 +20,7 @@ use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, StoredSchedule},
     v1,
 };
-use quorus_spec::text::cut;
+use quorus_text::cut;
 use serde_json::json;
 use tonic::{Code, Status};
 

@@ -15,7 +15,7 @@ use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, NoticeCause, NoticeSubject, StoredSchedule},
     v1::Schedule,
 };
-use quorus_spec::text::shell_word;
+use quorus_text::shell_word;
 use serde_json::json;
 
 use super::{decide::reason, view::millis};
@@ -126,7 +126,7 @@ mod tests {
     fn definition(more: &str) -> Definition {
         let yaml =
             format!("api_version: quorus/v1\nkind: Schedule\nmetadata: {{name: s}}\nspec: {{every: 1m, run: {{workflow: w}}{more}}}\n");
-        schedule::compile(&quorus_spec::read_resource(&yaml, "s.yaml", schedule::KIND).unwrap()).unwrap()
+        schedule::compile(&quorus_language::read_resource(&yaml, "s.yaml", schedule::KIND).unwrap()).unwrap()
     }
 
     fn firing(status: FiringStatus, reason: &str) -> Firing {

@@ -29,7 +29,7 @@ fn at(text: &str) -> Timestamp {
 
 fn read(spec: &str) -> Schedule {
     let yaml = format!("api_version: quorus/v1\nkind: Schedule\nmetadata: {{name: s}}\nspec: {{{spec}, run: {{workflow: w}}}}\n");
-    quorus_spec::read_resource(&yaml, "s.yaml", schedule::KIND).unwrap()
+    quorus_language::read_resource(&yaml, "s.yaml", schedule::KIND).unwrap()
 }
 
 /// A schedule whose decisions are recorded as in group 0, and whose runs end when the test says so.

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::StreamExt;
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_language::Problem;
 use quorus_node_request::{
     definitions::{resource, schedule::Definition},
     wire::{
@@ -19,7 +20,6 @@ use quorus_proto::{
     log::{self, StoredSchedule},
     v1,
 };
-use quorus_spec::Problem;
 use tonic::{Code, Status};
 
 use super::firing::{SIDE_BY_SIDE, ask_whether_ended, owned};

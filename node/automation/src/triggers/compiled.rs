@@ -57,7 +57,7 @@ mod tests {
 
     fn stored(workflow: &str) -> StoredTrigger {
         let yaml = "api_version: quorus/v1\nkind: Trigger\nmetadata: {name: t}\nspec: {auth: {unsigned: true}, start: {workflow: w}}";
-        let mut message: quorus_proto::v1::Trigger = quorus_spec::read_resource(yaml, "t.yaml", trigger::KIND).unwrap();
+        let mut message: quorus_proto::v1::Trigger = quorus_language::read_resource(yaml, "t.yaml", trigger::KIND).unwrap();
         message.spec.as_mut().unwrap().start.as_mut().unwrap().workflow = workflow.into();
         let (definition, digest) = trigger::canonical(&message);
         StoredTrigger { definition, digest, ..StoredTrigger::default() }

@@ -21,7 +21,7 @@ use quorus_proto::{
     log::{ChangeTrigger, NoticeCause, NoticeSubject, StoredTrigger, StoredTriggerFailure, change_trigger},
     v1::{Principal, ReusePolicy, SignalRunRequest, StartRunRequest},
 };
-use quorus_spec::text::cut;
+use quorus_text::cut;
 use serde_json::json;
 use tonic::Status;
 

@@ -159,7 +159,7 @@ fn event(context: &ServiceContext, store: &ShardStore, key: NoticeKey, info: &qu
     let value = |payload: &Payload| serde_json::from_slice::<Value>(&payload.data).ok().filter(|_| payload.is_json()).unwrap_or_default();
     let mut input = value(&info.input);
     let plan = context.plans.get(store, &info.digest).map_err(|error| error.to_string())?;
-    plan.input_schema.iter().for_each(|schema| quorus_spec::without_write_only(schema, &mut input));
+    plan.input_schema.iter().for_each(|schema| quorus_language::without_write_only(schema, &mut input));
     let started_at = store.run_head(key.uid).map_err(|error| error.to_string())?.map_or(ended_at, |head| head.started_at);
     let mut event = Event::of_end(json!({
         "workflow": info.workflow,

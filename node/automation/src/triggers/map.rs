@@ -14,7 +14,7 @@ use quorus_node_request::{
     labels,
 };
 use quorus_proto::v1::{EventFormat, Payload, Principal, SignalRunRequest, StartRunRequest};
-use quorus_spec::text::cut;
+use quorus_text::cut;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -203,7 +203,7 @@ spec:
 ";
 
     fn compiled(yaml: &str) -> Definition {
-        let trigger: Trigger = quorus_spec::read_resource(yaml, "t.yaml", trigger::KIND).unwrap();
+        let trigger: Trigger = quorus_language::read_resource(yaml, "t.yaml", trigger::KIND).unwrap();
         trigger::compile(&trigger).unwrap()
     }
 
@@ -316,7 +316,7 @@ spec:
         let refused = |rest: &str| {
             let yaml =
                 format!("api_version: quorus/v1\nkind: Trigger\nmetadata: {{name: alerts}}\nspec: {{auth: {{unsigned: true}}{rest}}}\n");
-            let trigger: Trigger = quorus_spec::read_resource(&yaml, "t.yaml", trigger::KIND).unwrap();
+            let trigger: Trigger = quorus_language::read_resource(&yaml, "t.yaml", trigger::KIND).unwrap();
             let problems = trigger::compile(&trigger).unwrap_err();
             problems.into_iter().map(|problem| format!("{} {}", problem.path, problem.code)).collect::<Vec<_>>()
         };
@@ -339,7 +339,7 @@ spec:
     fn the_expressions_of_an_event_end_with_their_time() {
         let filter = quorus_engine::Formula::compile("1 > 2", &["event"]).ok();
         let yaml = "api_version: quorus/v1\nkind: Trigger\nmetadata: {name: t}\nspec: {auth: {unsigned: true}, start: {workflow: w}}";
-        let message: Trigger = quorus_spec::read_resource(yaml, "t.yaml", "Trigger").unwrap();
+        let message: Trigger = quorus_language::read_resource(yaml, "t.yaml", "Trigger").unwrap();
         let definition = Definition { filter, ..trigger::compile(&message).unwrap() };
         let (owner, event) = (Owner { namespace: "default", name: "t", principal: None }, Event::found(None, Value::Null));
         assert!(map_within(Duration::ZERO, &owner, &definition, &event).unwrap_err().contains("take more than"));

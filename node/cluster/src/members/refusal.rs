@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use quorus_node_state::system::{ClusterInfo, NodeState};
 use quorus_raft::{NodeId, ShardId};
-use quorus_spec::text::{plural, shard_names};
+use quorus_text::{plural, shard_names};
 
 use super::Health;
 

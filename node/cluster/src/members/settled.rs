@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use quorus_node_state::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
 use quorus_raft::{GroupId, GroupStatus, Index, NodeId};
-use quorus_spec::text::shard_names;
+use quorus_text::shard_names;
 
 use super::{
     matching::LAG_MAX,

@@ -6,7 +6,7 @@ mod download;
 
 use maud::{Markup, html};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_text as text;
 use serde_json::Value;
 use tonic::Status;
 

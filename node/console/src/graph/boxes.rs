@@ -3,7 +3,8 @@
 use maud::{Markup, html};
 use quorus_engine::KindName;
 use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
-use quorus_spec::{states::Settled, text};
+use quorus_text as text;
+use quorus_views::states::Settled;
 
 use super::{Content, Look, Opened, Outline, Progress, Rollback, is_loop, items};
 use crate::{
@@ -130,7 +131,7 @@ impl<'d> Drawing<'d> {
             Some((run, state)) if text::is_copied(run.progress.run, state) => text::step_kind(run.progress.run, state),
             _ => step.kind.as_str(),
         };
-        let attempts = state.map_or(0, quorus_spec::text::tries);
+        let attempts = state.map_or(0, quorus_text::tries);
         let content = html! {
             (look.as_ref().map_or_else(|| icon(symbol(&step.kind)), |look| look.tone.icon()))
             b { (if step.role == "guard" { "guard" } else { &step.step }) }

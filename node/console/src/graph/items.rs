@@ -3,10 +3,8 @@
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{Run, StepState, StepStatus};
-use quorus_spec::{
-    states::{Items, Settled},
-    text,
-};
+use quorus_text as text;
+use quorus_views::states::{Items, Settled};
 
 use super::{Look, Rollback, look_of_rollback};
 use crate::parts::Tone;

@@ -2,7 +2,7 @@
 
 use quorus_engine::KindName;
 use quorus_proto::v1::{StepState, StepStatus};
-use quorus_spec::states::{self, Rollback, Settled, has_begun};
+use quorus_views::states::{self, Rollback, Settled, has_begun};
 
 use crate::parts::{Tone, step_tone};
 

@@ -4,7 +4,7 @@
 //! Without the script, the boxes are a nested list.
 //!
 //! - `opened.rs`: which containers are open.
-//! - `progress.rs`: the states of a run's steps, which [`quorus_spec::states`] decides. `look.rs`: how a state looks.
+//! - `progress.rs`: the states of a run's steps, which [`quorus_views::states`] decides. `look.rs`: how a state looks.
 //! - `boxes.rs`: the markup of the boxes. `items.rs`: that of the items of a loop, and of their counts.
 //!
 //! Invariant: each edge is a need. Guards and the steps of `finally` and `on_attention` need no step of the body, so
@@ -20,7 +20,7 @@ mod tests;
 
 use maud::{Markup, html};
 use quorus_proto::v1::PlannedStep;
-pub(crate) use quorus_spec::states::{Outline, Rollback, compensation_inside, has_begun, is_loop, lists_remaining};
+pub(crate) use quorus_views::states::{Outline, Rollback, compensation_inside, has_begun, is_loop, lists_remaining};
 
 use self::boxes::Drawing;
 pub(crate) use self::{

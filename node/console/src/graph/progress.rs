@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Deref};
 
 use maud::Markup;
 use quorus_proto::v1::{self, StepState};
-use quorus_spec::states::States;
+use quorus_views::states::States;
 
 use super::{Look, Outline};
 

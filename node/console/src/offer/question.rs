@@ -1,7 +1,7 @@
 //! A field of a dialog, and the option that stands for it in the command.
 
 use maud::{Markup, html};
-use quorus_spec::text;
+use quorus_text as text;
 
 use crate::parts::icon;
 

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
-use quorus_spec::DEFAULT_NAMESPACE;
+use quorus_language::DEFAULT_NAMESPACE;
 use tonic::Status;
 
 use crate::{params::Params, visitor::Visitor};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use maud::{Markup, html};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use super::across;

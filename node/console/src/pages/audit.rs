@@ -9,7 +9,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, AuditEntry};
-use quorus_spec::report::timestamp;
+use quorus_views::report::timestamp;
 use tonic::{Code, Status};
 
 use crate::{
@@ -59,7 +59,7 @@ where
     F: Future<Output = Result<v1::ListAuditEntriesResponse, Status>>,
 {
     let since = Some(params.get("since")).filter(|since| !since.is_empty()).unwrap_or(SINCE);
-    let since = quorus_spec::parse_duration(since).map_err(|error| Status::invalid_argument(format!("{error}; {}", error.hint)))?;
+    let since = quorus_language::parse_duration(since).map_err(|error| Status::invalid_argument(format!("{error}; {}", error.hint)))?;
     let until = params.number("until").and_then(|ms| i64::try_from(ms).ok());
     let request = v1::ListAuditEntriesRequest {
         since: Some(timestamp(now.saturating_sub(since.seconds.saturating_mul(1000)))),
@@ -161,7 +161,7 @@ fn row(params: &Params, entry: &AuditEntry) -> Vec<Markup> {
     let of_run = Params::default().with("namespace", part("namespace")).with("id", part("run_id")).with("uid", part("run_uid"));
     let is_implied = |name: &str| match name {
         "run_id" | "run_uid" => !part("run_id").is_empty(),
-        "namespace" => part(name) == quorus_spec::DEFAULT_NAMESPACE,
+        "namespace" => part(name) == quorus_language::DEFAULT_NAMESPACE,
         _ => false,
     };
     let method = entry.method.rsplit('/').next().unwrap_or_default();

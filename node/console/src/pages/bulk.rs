@@ -22,7 +22,7 @@ use quorus_node_state::{
     query::{Comparison, Condition},
 };
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_text as text;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -425,7 +425,7 @@ async fn find(
                 let (api, reason) = (api.clone(), reason.to_owned());
                 async move {
                     (
-                        format!("{} {}", letter.run_id, quorus_spec::text::named(&letter.step, &letter.item_name)),
+                        format!("{} {}", letter.run_id, quorus_text::named(&letter.step, &letter.item_name)),
                         settle.carry_out(api, letter, reason).await.map(drop),
                     )
                 }

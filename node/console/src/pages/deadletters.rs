@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_node_request::wire::room::is_item;
 use quorus_proto::v1::{self, DeadLetter};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::{Code, Status};
 
 use super::{

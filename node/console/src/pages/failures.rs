@@ -6,7 +6,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use quorus_engine::{FailureKey, failed_step};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use super::runs::{
@@ -168,7 +168,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
         (result(Tone::Bad, &words, &repaired))
         @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
         div class="failure-list" { (table("Failures by step", &["Step", "Runs", "Failure", "Newest run"], &rows)) }
-        @if sorted.len() > GROUPS { p class="quiet" { (quorus_spec::text::plural(sorted.len() - GROUPS, "more step")) "." } }
+        @if sorted.len() > GROUPS { p class="quiet" { (quorus_text::plural(sorted.len() - GROUPS, "more step")) "." } }
     }
 }
 

@@ -5,7 +5,7 @@
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, MaintenanceStatus, Metadata, SloStatus};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::across;
 use crate::{
@@ -114,7 +114,7 @@ fn state(status: &SloStatus) -> Markup {
 
 fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup {
     let (metadata, spec) = (metadata(status), spec(status));
-    let window = spec.window.as_ref().map_or_else(|| "30d".to_owned(), quorus_spec::format_duration);
+    let window = spec.window.as_ref().map_or_else(|| "30d".to_owned(), quorus_language::format_duration);
     let of_workflows = format!("workflow={} parent=\"\"", spec.workflows.join(","));
     let failures = params.elsewhere().with("filter", &of_workflows).with("since", &window).link("failures");
     let figures = [
@@ -155,7 +155,7 @@ fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
             html! { @if spec.workflows.is_empty() { "all" } @else { (spec.workflows.join(", ")) } },
             html! { @if status.until.is_some() { (badge(Tone::Busy, "under way")) ", ends " (when(status.until.as_ref())) } },
             when(status.next.as_ref()),
-            plain(&spec.lasts.as_ref().map(quorus_spec::format_duration).unwrap_or_default()),
+            plain(&spec.lasts.as_ref().map(quorus_language::format_duration).unwrap_or_default()),
             plain(&metadata.description),
         ]
     };

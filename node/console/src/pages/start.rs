@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
+use quorus_language::Schema;
 use quorus_node_request::wire::{errors, errors::reason, limits};
 use quorus_proto::v1;
-use quorus_spec::Schema;
 use serde_json::Value;
 use tonic::Status;
 use tonic_types::StatusExt as _;

@@ -3,7 +3,8 @@
 use axum::response::Response;
 use maud::{Markup, html};
 use quorus_proto::v1;
-use quorus_spec::{report::Results, text};
+use quorus_text as text;
+use quorus_views::report::Results;
 use tonic::Status;
 
 use super::{

@@ -1,7 +1,7 @@
 //! Exports the histories of runs to files before the runs are removed.
 //!
 //! A history is written to `<folder>/<namespace>/<run id>-<uid>.jsonl`, in the format of
-//! [`quorus_spec::export`]. The file is written under a temporary name, synced and then renamed, so
+//! [`quorus_text::export`]. The file is written under a temporary name, synced and then renamed, so
 //! a file with its final name is complete. If the removal of a run is repeated, its file is written
 //! again.
 
@@ -15,7 +15,7 @@ use quorus_engine::RunUid;
 use quorus_node_request::wire::{history_event, to_proto};
 use quorus_node_state::store::{LoadedRun, ShardStore, StoreError};
 use quorus_raft::disk::create_private_folder;
-use quorus_spec::export;
+use quorus_text::export;
 
 /// Maximum number of events that are read from the store at a time.
 const EVENTS_AT_ONCE: usize = 500;

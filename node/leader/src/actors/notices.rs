@@ -64,7 +64,7 @@ impl Told {
             return Vec::new();
         }
         let info = run.info();
-        let read = quorus_spec::matched_run(info);
+        let read = quorus_language::matched_run(info);
         let time_ms = events.last().map_or(0, |event| event.time.0);
         let notifiers: Vec<_> = self.book.notifiers.iter().filter(|(_, notifier)| notifier.resource.is_about(&read)).collect();
         let mut notices = Vec::new();
@@ -315,7 +315,7 @@ mod tests {
     /// Maintenance of the workflow `shop/w` from second 10 to second 20.
     fn in_maintenance(applied: i64) -> SloBook {
         let text = "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: m}\nspec: {workflows: [w], at: '1970-01-01T00:00:10Z', lasts: 10s}\n";
-        let maintenance = quorus_spec::read_resource(text, "m.yaml", "Maintenance").unwrap();
+        let maintenance = quorus_language::read_resource(text, "m.yaml", "Maintenance").unwrap();
         let compiled = Arc::new(maintenance::compile(&maintenance).unwrap());
         let stored = StoredMaintenance { maintenance, compiled, changed_at: Timestamp(applied), changed_by: Principal::default() };
         let mut book = SloBook::default();

@@ -85,7 +85,7 @@ impl Plans {
 
 /// The memory of a plan, roughly. Values and expressions have about one node for each punctuation mark.
 fn estimated_bytes(workflow: &Workflow, plan: &Plan) -> usize {
-    let expanded = quorus_spec::expanded(workflow).encode_to_vec();
+    let expanded = quorus_language::expanded(workflow).encode_to_vec();
     let nodes = expanded.iter().filter(|byte| byte.is_ascii_punctuation()).count();
     expanded.len() + nodes * NODE_BYTES + plan.steps.len() * STEP_BYTES
 }
@@ -118,7 +118,7 @@ impl PlanCache {
     fn add(&self, digest: &[u8; 32], definition: Bytes) -> Result<Arc<Plan>, PlanError> {
         let unusable = |why: String| PlanError::Unusable { digest: data_encoding::HEXLOWER.encode(digest), why };
         let workflow = Workflow::decode(definition).map_err(|error| unusable(error.to_string()))?;
-        let (plan, problems) = quorus_spec::check(&workflow);
+        let (plan, problems) = quorus_language::check(&workflow);
         let Some(plan) = plan else {
             let why = problems.iter().map(|problem| format!("{}: {}", problem.path, problem.message)).collect::<Vec<_>>().join("; ");
             return Err(unusable(why));
@@ -167,8 +167,8 @@ mod tests {
         let steps: Vec<_> = (0..uses).map(|number| serde_json::json!({"id": format!("s{number}"), "use": "t"})).collect();
         let spec = serde_json::json!({"templates": {"t": {"steps": [{"id": "a", "set": vec![1; 1_000]}]}}, "steps": steps});
         let text = format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: w}}\nspec: {spec}");
-        let workflow = quorus_spec::read(&text, "w.yaml").workflow.unwrap();
-        let plan = quorus_spec::check(&workflow).0.unwrap();
+        let workflow = quorus_language::read(&text, "w.yaml").workflow.unwrap();
+        let plan = quorus_language::check(&workflow).0.unwrap();
         (workflow, Arc::new(plan))
     }
 

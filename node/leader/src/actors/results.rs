@@ -14,7 +14,7 @@ use quorus_node_state::{
     slo::{RunResult, is_change},
     system::SloBook,
 };
-use quorus_spec::report::Outcome;
+use quorus_text::results::Outcome;
 
 /// How long after its end a change can fail because of an incident.
 const INCIDENT_WITHIN: Millis = Millis(24 * 60 * 60 * 1000);

@@ -129,7 +129,7 @@ where
             // The specification of OTLP forbids sending rejected spans again.
             Ok(ExportTracePartialSuccess { rejected_spans, error_message }) => {
                 let lost = u64::try_from(rejected_spans).unwrap_or(0).min(number);
-                let said = quorus_spec::text::cut(&error_message, SAID_CHARS_MAX);
+                let said = quorus_text::cut(&error_message, SAID_CHARS_MAX);
                 if lost > 0 {
                     tracing::warn!(error = said, spans = lost, "the receiver of traces refuses spans, which are lost");
                 } else if !said.is_empty() {

@@ -99,8 +99,8 @@ fn span(trace: &RunTrace, info: &RunInfo, of: Subject<'_>, began: Timestamp, end
     let parent = if matches!(of, Subject::Start) { trace.caller } else { Some(trace.span(Subject::Start)) };
     let mut attributes = vec![text("quorus.namespace", &info.namespace), text("quorus.run_id", &info.run_id)];
     attributes.extend(problem.map(|problem| text("error.type", problem.kind)));
-    let status = problem
-        .map(|problem| Status { message: quorus_spec::text::cut(problem.message, MESSAGE_CHARS_MAX), code: StatusCode::Error.into() });
+    let status =
+        problem.map(|problem| Status { message: quorus_text::cut(problem.message, MESSAGE_CHARS_MAX), code: StatusCode::Error.into() });
     Span {
         trace_id: trace.id.to_be_bytes().to_vec(),
         span_id: trace.span(of).to_be_bytes().to_vec(),

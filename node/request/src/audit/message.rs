@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use prost::encoding::decode_varint;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet, field_descriptor_proto::Type};
+use quorus_language::applying::KINDS;
 use quorus_node_base::api_key;
-use quorus_spec::applying::KINDS;
 
 use crate::origin::{Call, Told};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorus_engine::{Timestamp, Zone};
+use quorus_language::calendar_days;
 use quorus_proto::v1;
-use quorus_spec::calendar_days;
 
 /// Seconds of a day.
 const DAY: i64 = 24 * 60 * 60;

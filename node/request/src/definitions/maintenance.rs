@@ -1,8 +1,8 @@
 //! Definitions of maintenance: when it takes place, and for which workflows.
 
 use quorus_engine::Timestamp;
+use quorus_language::Problem;
 use quorus_proto::v1::{self, ScheduleSpec, maintenance_spec, schedule_spec};
-use quorus_spec::Problem;
 
 use super::{
     resource::{self, millis, missing},
@@ -90,7 +90,7 @@ mod tests {
 
     fn compiled(spec: &str) -> Result<Definition, Vec<String>> {
         let text = format!("api_version: quorus/v1\nkind: Maintenance\nmetadata: {{name: patches}}\nspec: {spec}\n");
-        let maintenance: v1::Maintenance = quorus_spec::read_resource(&text, "m.yaml", KIND).unwrap();
+        let maintenance: v1::Maintenance = quorus_language::read_resource(&text, "m.yaml", KIND).unwrap();
         compile(&maintenance).map_err(|problems| problems.into_iter().map(|problem| problem.path).collect())
     }
 

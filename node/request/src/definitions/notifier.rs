@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use quorus_engine::Formula;
+use quorus_language::NOTIFIER_ROOTS;
 use quorus_proto::{
     log::NoticeCause,
     v1::{self, NotifierEvent, NotifierReceiver},
 };
-use quorus_spec::NOTIFIER_ROOTS;
 use serde_json::Value;
 
 /// A notifier with its compiled condition.

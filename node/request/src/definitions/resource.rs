@@ -5,9 +5,9 @@ use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use prost::Message;
 use quorus_engine::FormulaTemplate;
+use quorus_language::Problem;
 use quorus_node_base::aside;
 use quorus_proto::v1::{self, Metadata, Template};
-use quorus_spec::Problem;
 use sha2::{Digest, Sha256};
 
 /// The prefix of labels that are reserved for Quorus.
@@ -23,7 +23,7 @@ pub const INLINE_BYTES_MAX: usize = 4 * 1024;
 /// Checks the header of a definition.
 pub(crate) fn check_header(api_version: &str, kind: &str, expected_kind: &str, metadata: Option<&Metadata>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for (path, value, expected) in [("api_version", api_version, quorus_spec::API_VERSION), ("kind", kind, expected_kind)] {
+    for (path, value, expected) in [("api_version", api_version, quorus_language::API_VERSION), ("kind", kind, expected_kind)] {
         if value.is_empty() {
             problems.push(missing(path, format!("add `{path}: {expected}`")));
         } else if value != expected {

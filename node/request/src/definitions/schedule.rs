@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{Expect, ExpectDefinition, FormulaTemplate, Millis, Timestamp, Zone};
+use quorus_language::Problem;
 use quorus_proto::{
     log::OverlapPolicy,
     v1::{self, RunTemplate, Schedule, ScheduleSpec, schedule_spec},
 };
-use quorus_spec::Problem;
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -257,7 +257,7 @@ impl Compiler {
     fn zone(&mut self, name: &str) -> Option<Arc<Zone>> {
         let zone = Zone::find(if name.is_empty() { "UTC" } else { name });
         if zone.is_none() {
-            let given = quorus_spec::text::cut(name, quorus_engine::COMPARED_BYTES_MAX).to_lowercase().replace(' ', "_");
+            let given = quorus_text::cut(name, quorus_engine::COMPARED_BYTES_MAX).to_lowercase().replace(' ', "_");
             let to = |known: &str| strsim::osa_distance(&known.to_lowercase(), &given);
             // People often write only the city.
             let distance = |known: &str| to(known).min(to(known.rsplit('/').next().unwrap_or(known)));

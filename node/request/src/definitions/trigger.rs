@@ -6,11 +6,11 @@ use bytes::Bytes;
 use prost::Message;
 use quorus_engine::newer_extension;
 use quorus_engine::{Formula, FormulaTemplate};
+use quorus_language::Problem;
 use quorus_proto::v1::{
     AlertUnit, ConflictPolicy, EventFormat, EventRun, EventSignal, ReusePolicy, SecretSource, Template, Trigger, TriggerAuth, TriggerSpec,
 };
 use quorus_proto::v1::{JsonValue, Poll, RunEnds, RunStatus};
-use quorus_spec::Problem;
 use serde_json::Value;
 
 use super::resource::{self, missing};
@@ -416,7 +416,7 @@ mod tests {
 
     fn with_input(input: &Value) -> Trigger {
         let yaml = "api_version: quorus/v1\nkind: Trigger\nmetadata: {name: t}\nspec: {auth: {unsigned: true}, start: {workflow: w}}";
-        let mut trigger: Trigger = quorus_spec::read_resource(yaml, "t.yaml", KIND).unwrap();
+        let mut trigger: Trigger = quorus_language::read_resource(yaml, "t.yaml", KIND).unwrap();
         trigger.spec.as_mut().unwrap().start.as_mut().unwrap().input.get_or_insert_default().json = input.to_string();
         trigger
     }

@@ -414,7 +414,7 @@ pub fn audit_unavailable(fault: &str) -> Status {
 
 /// Builds the error for a change of a run while the cluster is held.
 pub fn cluster_held(reason: &str, is_superseded: bool) -> Status {
-    let message = format!("the cluster is held, so no run begins or changes: {}", quorus_spec::text::hold(reason, is_superseded));
+    let message = format!("the cluster is held, so no run begins or changes: {}", quorus_text::hold(reason, is_superseded));
     status(Code::FailedPrecondition, reason::CLUSTER_HELD, message)
 }
 

@@ -74,7 +74,7 @@ pub fn check_payload(field: &str, payload: Option<&Payload>) -> Result<(), Statu
 /// Fills in the default namespace if none is given, and checks it.
 pub fn check_namespace(namespace: &mut String) -> Result<(), Status> {
     if namespace.is_empty() {
-        *namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+        *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
     }
     if is_name(namespace) { Ok(()) } else { Err(errors::invalid(vec![("namespace".to_owned(), NAME_RULE.to_owned())])) }
 }
@@ -82,7 +82,7 @@ pub fn check_namespace(namespace: &mut String) -> Result<(), Status> {
 /// Fills in the default namespace, and checks the names.
 pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status> {
     if namespace.is_empty() {
-        *namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+        *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
     }
     let mut violations = Vec::new();
     for (field, text) in [("namespace", namespace.as_str()), ("run_id", run_id)] {
@@ -95,7 +95,7 @@ pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status>
 
 /// Cuts a reason that is too long. A refusal would keep a program from pausing or stopping something.
 pub fn cut_reason(text: &str) -> String {
-    quorus_spec::text::cut(text, REASON_CHARS_MAX)
+    quorus_text::cut(text, REASON_CHARS_MAX)
 }
 
 /// The page size to use for the requested one. 0 means that the request names none.

@@ -142,7 +142,7 @@ pub fn given_reason(headers: &HeaderMap) -> Option<String> {
         return None;
     }
     let bytes = MetadataMap::from_headers(headers.clone()).get_bin(REASON_METADATA)?.to_bytes().ok()?;
-    Some(quorus_spec::text::cut(&String::from_utf8_lossy(&bytes), REASON_CHARS_MAX))
+    Some(quorus_text::cut(&String::from_utf8_lossy(&bytes), REASON_CHARS_MAX))
 }
 
 /// When a request with this timeout is answered at the latest. This is slightly before the caller

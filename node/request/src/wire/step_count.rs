@@ -8,7 +8,7 @@ use std::{
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Frame;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorus_spec::{WRITTEN_STEPS_MAX, render::POOL};
+use quorus_language::{WRITTEN_STEPS_MAX, render::POOL};
 use tonic::{Status, body::Body};
 
 use super::errors;

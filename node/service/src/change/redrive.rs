@@ -131,10 +131,10 @@ impl ItemRun {
             definition.and_then(|definition| v1::Workflow::decode(definition).ok()).ok_or_else(|| refuse("its workflow is not kept"))?;
         let (container, position) = item.as_item().ok_or_else(|| refuse("it is no item"))?;
         let key = run.head().slot.as_ref().map_or("", |slot| slot.key.as_str());
-        let alone =
-            quorus_spec::item_workflow(&workflow, container.planned(), key).ok_or_else(|| refuse("it belongs to the end of its run"))?;
+        let alone = quorus_language::item_workflow(&workflow, container.planned(), key)
+            .ok_or_else(|| refuse("it belongs to the end of its run"))?;
         let value = value_of(run, &container, position).ok_or_else(|| refuse("the list that it is from is not kept"))?;
-        let (definition, digest) = quorus_spec::canonical(&alone.workflow);
+        let (definition, digest) = quorus_language::canonical(&alone.workflow);
         let plan = context.plans.compile(&digest, definition.clone()).map_err(|error| refuse(&error.to_string()))?;
 
         let list = Payload::json(&serde_json::Value::Array(vec![value]));

@@ -32,7 +32,7 @@ pub fn check_input(plan: &Plan, given: Option<&Payload>) -> Result<Payload, Stat
 pub(crate) fn with_defaults(plan: &Plan, given: &Payload) -> Option<Payload> {
     let schema = plan.input_schema.as_ref().filter(|_| given.is_json())?;
     let value = if given.data.is_empty() { Value::Null } else { serde_json::from_slice(&given.data).ok()? };
-    quorus_spec::with_defaults(schema, &value).map(|filled| Payload::json(&filled))
+    quorus_language::with_defaults(schema, &value).map(|filled| Payload::json(&filled))
 }
 
 /// Refuses a signal whose payload does not match the schema that the workflow declares for it.
@@ -64,7 +64,7 @@ fn fits(field: &str, schema: &Value, data: &[u8], encoding: &str) -> Result<(), 
     let parsed = if data.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(data) };
     let value = parsed.map_err(|error| errors::invalid(vec![(field.to_owned(), format!("is not JSON: {error}"))]))?;
     // The schema compiled when the workflow was applied, so a failure here is a fault of this node.
-    let schema = quorus_spec::Schema::compile(schema).map_err(|why| errors::internal(&std::io::Error::other(why)))?;
+    let schema = quorus_language::Schema::compile(schema).map_err(|why| errors::internal(&std::io::Error::other(why)))?;
     let violations = schema.violations(&value).into_iter();
     let violations: Vec<_> = violations.map(|violation| (format!("{field}{}", violation.path), violation.message)).collect();
     if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }

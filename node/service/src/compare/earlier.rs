@@ -41,7 +41,7 @@ impl<'a> EarlierRuns<'a> {
     pub(super) async fn successful(&self) -> Result<Vec<v1::Run>, Status> {
         let succeeded = Condition::Status { negated: false, any: [RunStatus::Succeeded].into() };
         let (mut runs, _) = self.list(vec![succeeded, Condition::Repaired(false)], BASELINE_RUNS_MAX).await?;
-        runs.retain(|run| quorus_spec::report::counted_duration(run).is_some());
+        runs.retain(|run| quorus_text::results::counted_duration(run).is_some());
         Ok(runs)
     }
 

@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use quorus_engine::{FailureKey, Millis, Repair, StepId, Timestamp, failed_step, failure_type};
 use quorus_node_request::wire::from_proto;
 use quorus_proto::v1::{self, RunStatus};
-use quorus_spec::text::{namespace_option, shell_word};
+use quorus_text::{namespace_option, shell_word};
 
 /// The number of remedies in an answer.
 const REMEDIES_MAX: usize = 5;

@@ -36,9 +36,9 @@ pub fn of_stored<T>(store: &ShardStore, plans: &PlanCache, uid: RunUid, read: im
 fn audience(plan: &Plan, info: &RunInfo) -> Audience {
     let hides_names = quorus_node_request::wire::to_proto::hides_data();
     let may_approve = || caller::serving(|serving| decide(&serving.caller, Permission::Approve, Where::Namespace(&info.namespace)).is_ok());
-    let redacted_input = plan.input_schema.as_ref().filter(|schema| quorus_spec::has_write_only(schema)).map(|schema| {
+    let redacted_input = plan.input_schema.as_ref().filter(|schema| quorus_language::has_write_only(schema)).map(|schema| {
         let mut input = serde_json::from_slice(&info.input.data).unwrap_or_default();
-        quorus_spec::redact(schema, &mut input);
+        quorus_language::redact(schema, &mut input);
         Arc::new(input)
     });
     Audience { hides_names, hides_values: hides_names && may_approve() != Some(true), redacted_input }

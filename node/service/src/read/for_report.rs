@@ -12,7 +12,7 @@ use quorus_node_state::{
     store::{RemovedRuns, ShardStore},
 };
 use quorus_proto::v1;
-use quorus_spec::EventCounter;
+use quorus_text::EventCounter;
 use tonic::Status;
 
 /// Events that are read at once, and their bytes. Other tasks of the thread run in between.

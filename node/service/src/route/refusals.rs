@@ -9,7 +9,7 @@ use quorus_node_request::{
     caller::CallerKind,
     wire::errors::{self, internal, no_leader, outcome_unknown, reason, retry_later, run_not_found, status},
 };
-use quorus_spec::text::shell_word;
+use quorus_text::shell_word;
 use tonic::{Code, Status};
 
 /// The hint in errors that explains how an operator can allow unverified approvals.

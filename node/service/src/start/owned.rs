@@ -1,6 +1,7 @@
 //! Checks the permissions of schedules and triggers. They start runs in the name of their owner, who is the person or
 //! program that applied them last. In a secure cluster, the owner needs the permission each time.
 
+use quorus_language::Problem;
 use quorus_node_access::Permission;
 use quorus_node_request::{
     audit::{Line, Verdict},
@@ -8,7 +9,6 @@ use quorus_node_request::{
 };
 use quorus_node_state::system::owner_of;
 use quorus_proto::log::Principal;
-use quorus_spec::Problem;
 use tonic::Status;
 
 use crate::ServiceContext;

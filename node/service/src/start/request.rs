@@ -54,7 +54,7 @@ impl StartRun {
     /// same on every node and in every repetition.
     pub(crate) fn complete(&mut self, request_context: &RequestContext) -> Result<(), Status> {
         if self.namespace.is_empty() {
-            self.namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+            self.namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
         }
         if self.request_id.is_empty() {
             self.request_id = uuid::Uuid::new_v4().to_string();

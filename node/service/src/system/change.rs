@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
+use quorus_language::NeededFormat;
 use quorus_node_request::{
     origin,
     wire::{RequestContext, errors, from_proto, limits},
@@ -14,7 +15,6 @@ use quorus_node_state::{
 };
 use quorus_proto::{log::ChangeResource, v1};
 use quorus_raft::Group;
-use quorus_spec::NeededFormat;
 use tonic::Status;
 
 use crate::ServiceContext;
@@ -104,8 +104,8 @@ pub async fn check_reason(context: &ServiceContext) -> Result<(), Status> {
 }
 
 /// Builds the error for a definition with mistakes. Warnings are left out.
-pub fn refused(problems: &[quorus_spec::Problem]) -> Status {
-    let violation = |problem: &quorus_spec::Problem| {
+pub fn refused(problems: &[quorus_language::Problem]) -> Status {
+    let violation = |problem: &quorus_language::Problem| {
         let hint = problem.hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
         (problem.path.clone(), format!("{}{hint}", problem.message))
     };
@@ -115,7 +115,7 @@ pub fn refused(problems: &[quorus_spec::Problem]) -> Status {
 /// Fills in the default namespace if none is given, and checks namespace and name.
 pub fn named(namespace: &mut String, name: &str) -> Result<(), Status> {
     if namespace.is_empty() {
-        *namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+        *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
     }
     let mut violations = Vec::new();
     if !limits::is_name(namespace) {
@@ -129,7 +129,7 @@ pub fn named(namespace: &mut String, name: &str) -> Result<(), Status> {
 
 #[cfg(test)]
 mod tests {
-    use quorus_spec::Problem;
+    use quorus_language::Problem;
     use tonic_types::StatusExt as _;
 
     use super::*;

@@ -8,6 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
+use quorus_language::{
+    Problem,
+    applying::{Kind, children},
+};
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::{caller, definitions::resource};
 use quorus_node_request::{
@@ -16,10 +20,6 @@ use quorus_node_request::{
 };
 use quorus_node_state::system::{DefinitionKey, Draft, StoredDefinition};
 use quorus_proto::v1::{self, RunStatus};
-use quorus_spec::{
-    Problem,
-    applying::{Kind, children},
-};
 use tonic::{Code, Status};
 
 use crate::{
@@ -81,7 +81,7 @@ fn named_by(StoredDefinition { key, encoded }: &StoredDefinition) -> BTreeSet<De
     let mut named = BTreeSet::new();
     match key.kind.noun {
         "workflow" => {
-            let Some(plan) = v1::Workflow::decode(encoded.clone()).ok().and_then(|workflow| quorus_spec::check(&workflow).0) else {
+            let Some(plan) = v1::Workflow::decode(encoded.clone()).ok().and_then(|workflow| quorus_language::check(&workflow).0) else {
                 return named;
             };
             named.extend(children(&plan).into_iter().map(workflow));
@@ -214,7 +214,7 @@ fn listed(used: &DefinitionKey, users: &[&DefinitionKey]) -> String {
     let mut names: Vec<String> = users.iter().filter(may_see).take(NAMED_MAX).map(name).collect();
     match users.len() - names.len() {
         0 => {}
-        more if names.is_empty() => names.push(quorus_spec::text::plural(more, "definition")),
+        more if names.is_empty() => names.push(quorus_text::plural(more, "definition")),
         more => names.push(format!("and {more} more")),
     }
     names.join(", ")

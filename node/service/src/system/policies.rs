@@ -6,6 +6,7 @@
 
 use prost::Message as _;
 use quorus_engine::{Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, Problem, RunUid, Timestamp};
+use quorus_language::POLICY_TEXT_BYTES_MAX;
 use quorus_node_request::{
     definitions::resource,
     wire::{RequestContext, errors, errors::reason, limits, to_proto},
@@ -14,7 +15,6 @@ use quorus_node_state::system::{PolicyBook, WorkflowVersion};
 use quorus_node_state::{formats::Format, system::policy_override_entry};
 use quorus_proto::{log, v1};
 use quorus_raft::GroupId;
-use quorus_spec::POLICY_TEXT_BYTES_MAX;
 use tonic::{Code, Status};
 
 use super::{
@@ -31,7 +31,7 @@ const OVERRIDES_MAX: usize = 100;
 
 /// Refuses a policy that has mistakes.
 pub async fn check(context: &ServiceContext, message: &v1::Policy) -> Result<(), Status> {
-    let policy = quorus_spec::compile_policy(message).map_err(|problems| refused(&problems))?;
+    let policy = quorus_language::compile_policy(message).map_err(|problems| refused(&problems))?;
     require_format(context, Format::V4, "policies can be applied").await?;
     if policy.definition().denies_compensations {
         require_format(context, Format::V5, "the field `deny_compensations` can be used").await?;
@@ -50,7 +50,7 @@ pub fn check_count(book: &PolicyBook) -> Result<(), Status> {
 
 /// A warning for each exception of a policy that has ended.
 pub fn warnings(context: &ServiceContext, message: &v1::Policy) -> Vec<v1::Problem> {
-    let (policy, now) = (quorus_spec::stored_policy(message), context.clock.now());
+    let (policy, now) = (quorus_language::stored_policy(message), context.clock.now());
     let definition = policy.definition();
     let ended = definition.except.iter().enumerate().filter(|(_, exception)| exception.until <= now);
     ended
@@ -139,11 +139,11 @@ pub fn judge_workflow(
     if !book.policies().has(PolicyPoint::Apply) {
         return Ok(Vec::new());
     }
-    let applied = quorus_spec::applied_workflow(workflow, plan);
+    let applied = quorus_language::applied_workflow(workflow, plan);
     let subject = PolicySubject::Apply { workflow: &applied, caller };
     let mut verdicts = book.policies().judge(&subject, context.clock.now());
     let latest = context.system.workflow(&plan.namespace, &plan.name, 0).map_err(|error| errors::internal(&error))?;
-    let is_change = latest.is_none_or(|latest| latest.digest != quorus_spec::canonical(workflow).1);
+    let is_change = latest.is_none_or(|latest| latest.digest != quorus_language::canonical(workflow).1);
     let denial = verdicts.denial(&subject).filter(|_| is_change);
     // `quorus apply` makes a dry run first, and stops if that is denied.
     if is_change && (!dry_run || denial.is_some()) {
@@ -189,7 +189,7 @@ pub(crate) fn judge_old_version(
         return Ok(Vec::new());
     }
     let workflow = v1::Workflow::decode(version.workflow.clone()).map_err(|error| errors::internal(&error))?;
-    let subject = PolicySubject::Apply { workflow: &quorus_spec::applied_workflow(&workflow, plan), caller: &version.applied_by };
+    let subject = PolicySubject::Apply { workflow: &quorus_language::applied_workflow(&workflow, plan), caller: &version.applied_by };
     let mut verdicts = book.policies().judge(&subject, context.clock.now());
     if let Some(denial) = verdicts.denial(&subject).filter(|_| context.system.has_strict_rules()) {
         book.count(&verdicts);

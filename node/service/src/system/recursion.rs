@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use quorus_engine::{Plan, indirect_recursions};
+use quorus_language::applying::children;
 use quorus_node_request::{
     definitions::trigger::{Definition, Source, decode},
     wire::errors,
 };
 use quorus_proto::v1;
-use quorus_spec::applying::children;
 use tonic::Status;
 
 use crate::ServiceContext;

@@ -10,7 +10,7 @@
 //! - A kind or field of an event: no leader may decide it before. The `Context` of a decision has the active
 //!   format. A check in the encoder is too late, because a leader folds what it has decided.
 //! - A field of a workflow: its comment in the `.proto` file ends with "Since format N." A workflow that sets it
-//!   can't be applied before (`quorus_spec::needed_format`). The same holds for a function of expressions, in any definition.
+//!   can't be applied before (`quorus_language::needed_format`). The same holds for a function of expressions, in any definition.
 //! - A field of a shard's record: [`crate::codec::encode_record`] gets the format.
 //! - A row of a shard follows from events: a new field stays empty until an event of the new format
 //!   fills it.

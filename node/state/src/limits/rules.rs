@@ -6,8 +6,8 @@ use std::{
 };
 
 use quorus_engine::{Formula, Payload, PlannedStep, PlannedTask, Role, RunInfo, called_hosts, foreseen_hosts};
+use quorus_language::KeyTemplate;
 use quorus_node_base::net::http_url;
-use quorus_spec::KeyTemplate;
 use serde_json::Value;
 
 use super::{LimitRef, LimitRefs, LimitSpec, LimitTarget};
@@ -33,7 +33,7 @@ impl LimitRules {
                 LimitTarget::Named => {}
                 LimitTarget::TaskType(task_type) => rules.by_type.entry(task_type.clone()).or_default().push(limit.name.clone()),
                 LimitTarget::Host(host) => rules.by_host.entry(http_url::named_host(host)).or_default().push(limit.name.clone()),
-                LimitTarget::Match(source) => match quorus_spec::compile_match(source) {
+                LimitTarget::Match(source) => match quorus_language::compile_match(source) {
                     Ok(condition) => rules.by_match.push((limit.name.clone(), Arc::new(condition))),
                     // Nodes check a limit before they store it, so only a newer version can have stored this one.
                     Err(problem) => tracing::error!(limit = limit.name, problem, "`match` of a limit can't be read, so it selects no run"),
@@ -100,7 +100,7 @@ impl LimitRules {
         if !self.may_match(task) {
             return Vec::new();
         }
-        let run = [quorus_spec::matched_run(info)];
+        let run = [quorus_language::matched_run(info)];
         self.by_match.iter().filter(|(_, condition)| condition.holds(&run).unwrap_or(false)).map(|(name, _)| name).collect()
     }
 
@@ -231,7 +231,7 @@ spec:
   finally:
     - {id: release, task: {type: cpu}}
 ";
-        let plan = quorus_spec::load(text, "train.yaml").unwrap().plan;
+        let plan = quorus_language::load(text, "train.yaml").unwrap().plan;
         let planned = plan.planned(&step.into()).unwrap();
         let task = planned.kind.task().unwrap();
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();

@@ -20,7 +20,7 @@ pub struct LimitSpec {
     /// The namespaces whose attempts count, or `*` for all. Since format 5.
     pub namespaces: Vec<String>,
     /// A template with `${...}`. Each of its values has a limit of its own. If the template is
-    /// empty, all tasks share one limit. See [`quorus_spec::KeyTemplate`].
+    /// empty, all tasks share one limit. See [`quorus_language::KeyTemplate`].
     pub key: String,
     /// How often attempts may begin. `None`: at any rate.
     pub rate: Option<RateSpec>,

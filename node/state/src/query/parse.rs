@@ -158,7 +158,7 @@ impl Reader<'_> {
                 let time = time(&word.text, now).ok_or_else(|| {
                     self.error(word.begin, "not a time; write a duration ago such as 2h, a date, or a time such as 2026-11-24T20:00:00Z")
                 })?;
-                let is_last_day = comparison == Comparison::LessOrEqual && quorus_spec::calendar_day(&word.text).is_some();
+                let is_last_day = comparison == Comparison::LessOrEqual && quorus_language::calendar_day(&word.text).is_some();
                 let time = if is_last_day { Timestamp(time.0 + DAY_MS - 1) } else { time };
                 Ok(if field == "started" { Condition::Started(comparison, time) } else { Condition::Ended(comparison, time) })
             }
@@ -353,7 +353,7 @@ fn time(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Some(millis) = text.strip_prefix('@') {
         return millis.parse().ok().map(Timestamp);
     }
-    if let Ok(ago) = quorus_spec::parse_duration(text) {
+    if let Ok(ago) = quorus_language::parse_duration(text) {
         let millis = ago.seconds.checked_mul(1_000)?.checked_add(i64::from(ago.nanos) / 1_000_000)?;
         return now.0.checked_sub(millis).map(Timestamp);
     }

@@ -392,7 +392,7 @@ fn node_name(node: NodeId) -> String {
 }
 
 fn cut(text: &str) -> String {
-    quorus_spec::text::cut(text, TEXT_MAX)
+    quorus_text::cut(text, TEXT_MAX)
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@ use std::{fmt, ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::Timestamp;
+use quorus_language::applying::{Kind, SET_LABEL};
 use quorus_proto::{
     log::{self, access_entry, objective_entry},
     v1,
 };
-use quorus_spec::applying::{Kind, SET_LABEL};
 
 use super::{
     FlowState, ResourceBook, SYSTEM_GROUP, SecretBook, SystemAnswer, SystemCommand, SystemStore, WorkflowVersion, commit,

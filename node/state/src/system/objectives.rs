@@ -9,12 +9,12 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{Principal, Timestamp};
+use quorus_language::Objective;
 use quorus_node_request::definitions::maintenance;
 use quorus_proto::{
     log::{ChangeObjective, ObjectiveChanged, StoredObjective, objective_entry::Entry},
     v1,
 };
-use quorus_spec::Objective;
 
 use super::{SYSTEM_GROUP, SystemStore, flow, overlay::Overlay, replica::AppliedAt};
 use crate::{

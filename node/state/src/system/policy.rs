@@ -67,7 +67,7 @@ impl PolicyBook {
             let Some(name) = entry.strip_prefix(POLICY) else { continue };
             let message: v1::Policy = codec::decode("policy", resource.resource.clone())?;
             let known = before.get(name).filter(|(_, known)| known.message == message).map(|(known, _)| known.policy.clone());
-            let policy = known.unwrap_or_else(|| Arc::new(quorus_spec::stored_policy(&message)));
+            let policy = known.unwrap_or_else(|| Arc::new(quorus_language::stored_policy(&message)));
             let overrides = entries.iter().find(|(other, _)| other.strip_prefix(POLICY_OVERRIDE) == Some(name));
             let overrides = overrides_of(overrides.map(|(_, overrides)| overrides))?.into_iter().map(override_from_proto).collect();
             policies.push(PolicyInForce { policy, revision: resource.revision, overrides });

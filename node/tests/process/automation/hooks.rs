@@ -4,8 +4,8 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use data_encoding::HEXLOWER;
 use hmac::Mac as _;
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -22,7 +22,7 @@ spec: {steps: [{id: done, set: \"${input}\"}], output: \"${steps.done.output}\"}
 
 async fn apply_trigger(client: &Client, name: &str, spec: &str) {
     let text = format!("api_version: quorus/v1\nkind: Trigger\nmetadata: {{name: {name}}}\nspec: {spec}\n");
-    let trigger = quorus_spec::read_resource(&text, "trigger.yaml", "Trigger").unwrap();
+    let trigger = quorus_language::read_resource(&text, "trigger.yaml", "Trigger").unwrap();
     client.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
 }
 

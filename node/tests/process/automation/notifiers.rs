@@ -14,8 +14,8 @@ use axum::{
     routing::post,
 };
 use parking_lot::Mutex;
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::{automation::objectives::apply_slo, harness::*};
@@ -71,7 +71,7 @@ impl Receivers {
 
 async fn apply_notifier(client: &Client, spec: &str) {
     let text = format!("api_version: quorus/v1\nkind: Notifier\nmetadata: {{name: team}}\nspec: {spec}\n");
-    let notifier: v1::Notifier = quorus_spec::read_resource(&text, "notifier.yaml", "Notifier").unwrap();
+    let notifier: v1::Notifier = quorus_language::read_resource(&text, "notifier.yaml", "Notifier").unwrap();
     eventually("the cluster can store notifiers", || async {
         let request = v1::ApplyNotifierRequest { notifier: Some(notifier.clone()), principal: None };
         match client.apply_notifier(request).await {
@@ -161,11 +161,11 @@ async fn late_and_missing_runs_are_reported() {
 
     let maintenance =
         "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: patches}\nspec: {workflows: [later], cron: '* * * * *', lasts: 1h}\n";
-    let maintenance = quorus_spec::read_resource(maintenance, "maintenance.yaml", "Maintenance").unwrap();
+    let maintenance = quorus_language::read_resource(maintenance, "maintenance.yaml", "Maintenance").unwrap();
     client.apply_maintenance(v1::ApplyMaintenanceRequest { maintenance: Some(maintenance), principal: None }).await.unwrap();
     let schedule =
         "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: beat}\nspec: {every: 1s, overlap: allow, run: {workflow: later}}\n";
-    let schedule = quorus_spec::read_resource(schedule, "schedule.yaml", "Schedule").unwrap();
+    let schedule = quorus_language::read_resource(schedule, "schedule.yaml", "Schedule").unwrap();
     client.apply_schedule(v1::ApplyScheduleRequest { schedule: Some(schedule), ..Default::default() }).await.unwrap();
     let is_missing = |over: bool| move |event: &Value| event["type"] == "quorus.schedule.missing" && event["data"]["over"] == over;
     eventually("a missing run is muted", || async {
@@ -198,7 +198,7 @@ async fn grouped_failures_share_one_alert_key_and_maintenance_and_dry_runs_send_
 
     let maintenance =
         "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: patches}\nspec: {workflows: [held], cron: '* * * * *', lasts: 1h}\n";
-    let maintenance = quorus_spec::read_resource(maintenance, "maintenance.yaml", "Maintenance").unwrap();
+    let maintenance = quorus_language::read_resource(maintenance, "maintenance.yaml", "Maintenance").unwrap();
     client.apply_maintenance(v1::ApplyMaintenanceRequest { maintenance: Some(maintenance), principal: None }).await.unwrap();
     assert_eq!(start(&client, "held", "muted", revision).await.status(), v1::RunStatus::Failed);
     assert!(cluster.metrics(1).await.contains("quorus_notifications_muted_total{event=\"failed\"} 1"));

@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorus_client::{Client, Output, TaskError};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskError};
 use serde_json::json;
 
 use crate::harness::{runs::until_status, *};
@@ -39,7 +39,7 @@ spec: {workflows: [release], objective: 95, window: 7d, min_bad: 3, when_spent: 
 ";
 
 pub async fn apply_slo(client: &Client, text: &str) -> u64 {
-    let slo = quorus_spec::read_resource(text, "slo.yaml", "Slo").unwrap();
+    let slo = quorus_language::read_resource(text, "slo.yaml", "Slo").unwrap();
     client.apply_slo(v1::ApplySloRequest { slo: Some(slo), principal: None }).await.unwrap().revision
 }
 

@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -24,7 +24,7 @@ spec: {steps: [{id: done, set: {at: \"${input.at}\"}}]}
 ";
 
 fn schedule(text: &str) -> v1::Schedule {
-    quorus_spec::read_resource(text, "schedule.yaml", "Schedule").unwrap()
+    quorus_language::read_resource(text, "schedule.yaml", "Schedule").unwrap()
 }
 
 async fn apply_schedule(client: &Client, text: &str) -> v1::ScheduleState {
@@ -299,7 +299,7 @@ spec:
   filter: event.body.branch == 'main'
   start: {workflow: quick, input: {at: \"${event.body.commit}\"}, labels: {branch: \"${event.body.branch}\"}}
 ";
-    let trigger = quorus_spec::read_resource(text, "trigger.yaml", "Trigger").unwrap();
+    let trigger = quorus_language::read_resource(text, "trigger.yaml", "Trigger").unwrap();
     client.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
 
     let body = r#"{"branch": "main", "commit": "abc"}"#;
@@ -379,7 +379,7 @@ spec:
   signal: {{run_id: \"order-${{event.body.order}}\", name: paid, payload: {{amount: \"${{event.body.amount}}\"}}{start}}}
 "
         );
-        let trigger = quorus_spec::read_resource(&text, "trigger.yaml", "Trigger").unwrap();
+        let trigger = quorus_language::read_resource(&text, "trigger.yaml", "Trigger").unwrap();
         client.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
     }
     let send = |node: u64, trigger: &'static str, id: u32, amount: u32| {
@@ -422,7 +422,7 @@ kind: Trigger
 metadata: {name: pushes}
 spec: {auth: {unsigned: true}, event_id: \"${event.body.id}\", start: {workflow: quick, input: {at: \"${event.body.id}\"}}}
 ";
-    let trigger = quorus_spec::read_resource(text, "trigger.yaml", "Trigger").unwrap();
+    let trigger = quorus_language::read_resource(text, "trigger.yaml", "Trigger").unwrap();
     client.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
     let text =
         "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: makes-up}\nspec: {every: 1h, run: {workflow: quick, input: {at: x}}}\n";
@@ -503,7 +503,7 @@ async fn a_cron_schedule_of_seconds_fires_by_itself_and_stops_when_it_is_deleted
 /// Applies the calendar `freeze`, and returns the revision.
 async fn freeze(client: &Client, spec: &str) -> u64 {
     let text = format!("api_version: quorus/v1\nkind: Calendar\nmetadata: {{name: freeze}}\nspec: {spec}\n");
-    let calendar: v1::Calendar = quorus_spec::read_resource(&text, "calendar.yaml", "Calendar").unwrap();
+    let calendar: v1::Calendar = quorus_language::read_resource(&text, "calendar.yaml", "Calendar").unwrap();
     let apply =
         || async { client.apply_calendar(v1::ApplyCalendarRequest { calendar: Some(calendar.clone()), principal: None }).await.ok() };
     eventually("the cluster can store calendars", apply).await.revision

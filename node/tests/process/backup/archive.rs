@@ -7,8 +7,8 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Output;
 
 use crate::harness::*;
 

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use parking_lot::Mutex;
-use quorus_client::{Client, Output, TaskError};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskError};
 use serde_json::{Value, json};
 
 use super::restore::archived;
@@ -68,9 +68,9 @@ async fn a_lost_start_that_is_repeated_has_the_same_keys() {
     client.start_backup(v1::StartBackupRequest { to: url.clone(), ..Default::default() }).await.unwrap();
     apply(&client, &chain("chain", 1)).await;
     start(&client, "family", "kept", apply(&client, FAMILY).await).await;
-    let trigger = Some(quorus_spec::read_resource(FOLLOWER, "next.yaml", "Trigger").unwrap());
+    let trigger = Some(quorus_language::read_resource(FOLLOWER, "next.yaml", "Trigger").unwrap());
     client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.unwrap();
-    let schedule = Some(quorus_spec::read_resource(BEAT, "beat.yaml", "Schedule").unwrap());
+    let schedule = Some(quorus_language::read_resource(BEAT, "beat.yaml", "Schedule").unwrap());
     client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
     let at = archived(&client).await;
 

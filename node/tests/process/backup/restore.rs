@@ -11,13 +11,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorus_client::{Client, Output};
 use quorus_node_state::{archive::files::hex, replica::state_digest};
 use quorus_proto::{
     CLUSTER_METADATA,
     v1::{self, RunStatus, task_outcome::Result as Ending, worker_service_client::WorkerServiceClient},
 };
 use quorus_raft::disk::{RocksDisk, RocksOptions};
+use quorus_sdk::{Client, Output};
 use tonic::{Code, Request, transport::Endpoint};
 
 use crate::{
@@ -87,7 +87,7 @@ async fn a_cluster_goes_on_from_an_earlier_moment_once_it_is_released() {
     open.sort_unstable();
     assert_eq!(open, ["queued", "waiting"], "the old cluster has executed the queued step, too");
     let beat = "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: beat}\nspec: {every: 1s, run: {workflow: chain}}\n";
-    let schedule = Some(quorus_spec::read_resource(beat, "beat.yaml", "Schedule").unwrap());
+    let schedule = Some(quorus_language::read_resource(beat, "beat.yaml", "Schedule").unwrap());
     new.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
     eventually("a time of the schedule has come", || async { (new.restore_report().await.ok()?.schedules_count > 0).then_some(()) }).await;
     new.pause_schedule(v1::PauseScheduleRequest { name: "beat".to_owned(), ..Default::default() }).await.unwrap();

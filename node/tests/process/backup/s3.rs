@@ -8,8 +8,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Output;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 use crate::{examples::scenarios::Running, harness::*};

@@ -11,8 +11,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorus_client::{Client, Output};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output};
 
 use crate::{
     backup::archive::{start_request, text, verify},

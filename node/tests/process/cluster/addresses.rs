@@ -1,6 +1,6 @@
 //! Tests of nodes that exchange their addresses, get new ones, or can't be reached.
 
-use quorus_client::Client;
+use quorus_sdk::Client;
 
 use crate::harness::{runs::get, *};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorus_client::{Output, export_replica};
 use quorus_proto::v1::{self, ReplicaHead, export_replica_response::Part};
+use quorus_sdk::{Output, export_replica};
 
 use crate::harness::*;
 

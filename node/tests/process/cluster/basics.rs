@@ -1,7 +1,7 @@
 //! Tests of a cluster without any faults.
 
-use quorus_client::Output;
 use quorus_proto::v1::RunStatus;
+use quorus_sdk::Output;
 
 use crate::harness::*;
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use futures::{FutureExt, future::BoxFuture};
-use quorus_client::{Client, Error, Options};
 use quorus_proto::v1;
+use quorus_sdk::{Client, Error, Options};
 
 use crate::harness::*;
 

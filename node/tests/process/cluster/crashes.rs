@@ -3,8 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_client::Output;
 use quorus_proto::v1::RunStatus;
+use quorus_sdk::Output;
 use tokio::sync::Notify;
 
 use crate::harness::*;

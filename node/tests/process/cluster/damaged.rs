@@ -6,9 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_raft::disk::{Batch, Disk, Durability, Order, RocksDisk, RocksOptions, Table};
+use quorus_sdk::Output;
 use sha2::{Digest, Sha256};
 
 use crate::harness::*;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorus_client::Error;
 use quorus_proto::v1;
+use quorus_sdk::Error;
 
 use crate::harness::*;
 

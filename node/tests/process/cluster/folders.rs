@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quorus_client::{Client, OnRetry, Options, Retrying};
 use quorus_proto::v1;
+use quorus_sdk::{Client, OnRetry, Options, Retrying};
 
 use crate::{cluster::members::inspect, harness::*};
 

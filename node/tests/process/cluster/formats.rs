@@ -3,10 +3,10 @@
 
 use std::{fs, pin::Pin};
 
-use quorus_client::{Client, Error, Options, Output};
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
+use quorus_sdk::{Client, Error, Options, Output};
 use tonic::Code;
 
 use crate::harness::*;
@@ -30,7 +30,7 @@ async fn apply_with_new_function(client: &Client, base: &str) -> [Option<Error>;
     };
     macro_rules! read {
         ($kind:literal, $spec:literal) => {
-            Some(quorus_spec::read_resource(&text($kind, $spec), "test.yaml", $kind).unwrap())
+            Some(quorus_language::read_resource(&text($kind, $spec), "test.yaml", $kind).unwrap())
         };
     }
     let source = v1::Source { text: text("Workflow", r#"{steps: [{id: a, set: "${input.trim()}"}]}"#), name: "test.yaml".into() };
@@ -64,7 +64,7 @@ async fn apply_with_reason(cluster: &Cluster) -> Vec<Option<Error>> {
         errors.push(client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err());
     }
     let text = "api_version: quorus/v1\nkind: Limit\nmetadata: {name: fixes}\nspec: {budget: {unit: quorus.attempts, limit: 3, per: hour}}";
-    let limit = Some(quorus_spec::read_resource(text, "test.yaml", "Limit").unwrap());
+    let limit = Some(quorus_language::read_resource(text, "test.yaml", "Limit").unwrap());
     errors.push(cluster.client().apply_limit(v1::ApplyLimitRequest { limit, ..Default::default() }).await.err());
     errors
 }

@@ -6,8 +6,8 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 
 use crate::harness::{runs::get, *};
 
@@ -125,11 +125,11 @@ impl Pods {
 
     /// A client with the key that the folder of credentials has now for this owner.
     fn client_as(&self, owner: &str) -> Client {
-        let tls = quorus_client::Tls { ca_file: Some(self.path("credentials/ca.pem")), ..Default::default() };
+        let tls = quorus_sdk::Tls { ca_file: Some(self.path("credentials/ca.pem")), ..Default::default() };
         let key = fs::read_to_string(self.path(&format!("credentials/{owner}.key"))).unwrap().trim().to_owned();
         let endpoints = (0..3).map(|pod| format!("https://{}", self.address(pod))).collect();
         let connector = Some(tls.connector().unwrap());
-        Client::new(quorus_client::Options { endpoints, connector, credential: Some(key), ..Default::default() }).unwrap()
+        Client::new(quorus_sdk::Options { endpoints, connector, credential: Some(key), ..Default::default() }).unwrap()
     }
 }
 

@@ -11,8 +11,8 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::{
@@ -100,8 +100,8 @@ async fn data_of_format_4_is_read_as_it_was_written_and_its_runs_go_on_to_their_
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_5_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
     let cluster = goes_on("format-5.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5]).await;
-    let other = quorus_spec::load(&chain("other", 1), "other.yaml").unwrap().workflow;
-    let definitions = vec![quorus_spec::applying::Definition::of(&other).any()];
+    let other = quorus_language::load(&chain("other", 1), "other.yaml").unwrap().workflow;
+    let definitions = vec![quorus_language::applying::Definition::of(&other).any()];
     let commit = v1::Commit { definitions, set: "five".into(), prune: true, ..Default::default() };
     // Format 5 has not recorded which namespaces were applied together.
     for (prune_namespaces, is_pruned) in [(Vec::new(), false), (vec!["*".to_owned()], true)] {
@@ -322,13 +322,13 @@ async fn ends(client: &Client) -> String {
     let mut lines = Vec::new();
     for run in eventually("all runs are listed", || async { list("").await.ok() }).await.runs {
         let run = client.get_run(v1::GetRunRequest { run_id: run.run_id, ..Default::default() }).await.unwrap();
-        let whole = quorus_spec::render::value(&run);
+        let whole = quorus_language::render::value(&run);
         let result = if whole["output"].is_null() { &whole["failure"]["type"] } else { &whole["output"] };
         lines.push(format!("{} {}: {} {result}", run.workflow, without_chance(&run.run_id), text(&whole["status"])));
     }
     for schedule in ["hourly", "once", "one-by-one"] {
         for firing in eventually("the firings are listed", || firings(client, schedule)).await {
-            let firing = quorus_spec::render::value(&firing);
+            let firing = quorus_language::render::value(&firing);
             let when = if firing["cause"] == "time" { text(&firing["scheduled_at"]) } else { "by hand" };
             let line = format!("schedule {schedule} {when}: {} {}", text(&firing["status"]), text(&firing["reason"]));
             lines.push(line.trim_end().to_owned());

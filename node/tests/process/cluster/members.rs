@@ -8,10 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use quorus_client::{Client, Output};
 use quorus_node_cluster::recover::Inspection;
 use quorus_proto::v1::{self, NodeChange, RunStatus};
 use quorus_raft::disk::{Disk, RocksDisk, RocksOptions};
+use quorus_sdk::{Client, Output};
 use tokio::sync::Semaphore;
 
 use crate::harness::*;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use quorus_client::{Client, Error, Output};
 use quorus_node_request::routing::shard_of;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Error, Output};
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
 
@@ -289,7 +289,7 @@ async fn a_cancelled_run_stops_its_worker_and_a_terminated_one_does_not_wait_for
     let record = Record::default();
     let _worker = work(&cluster, "w", 2, &record, |context| async move {
         context.cancelled().await;
-        Err(quorus_client::TaskError::Cancelled { nothing_done: true })
+        Err(quorus_sdk::TaskError::Cancelled { nothing_done: true })
     });
     for (run, verb) in [("c", "cancel"), ("t", "terminate")] {
         start(&client, "chain", run, revision).await;

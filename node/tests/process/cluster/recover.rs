@@ -2,8 +2,8 @@
 
 use std::{path::Path, process::Command};
 
-use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Output;
 
 use crate::harness::*;
 

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, io::Read, process::Stdio, time::Duration};
 
-use quorus_client::{Output, TaskError, exit_code};
 use quorus_proto::v1;
 use quorus_raft::disk::Table;
+use quorus_sdk::{Output, TaskError, exit_code};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 

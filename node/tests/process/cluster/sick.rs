@@ -1,7 +1,7 @@
 //! Tests of nodes that are alive, but can't do their work. The game day `sick-node` has slow disks, and measures the pauses.
 
-use quorus_client::{Client, Output};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output};
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use crate::harness::*;

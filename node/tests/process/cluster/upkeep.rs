@@ -2,8 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use quorus_client::{Client, exit_code};
 use quorus_proto::v1;
+use quorus_sdk::{Client, exit_code};
 use sha2::{Digest, Sha256};
 
 use super::{

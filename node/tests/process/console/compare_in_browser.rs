@@ -3,8 +3,8 @@
 
 use std::process::Stdio;
 
-use quorus_client::{Client, Output, TaskContext, TaskError};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Client, Output, TaskContext, TaskError};
 use serde_json::{Value, json};
 
 use crate::{

@@ -3,8 +3,8 @@
 use std::{fs, os::unix::fs::symlink, path::Path, process::Stdio};
 
 use base64::Engine as _;
-use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::{

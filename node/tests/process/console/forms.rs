@@ -92,7 +92,7 @@ pub async fn secure() -> Cluster {
 }
 
 /// Starts a run of [`FAILOVER`].
-pub async fn begin(client: &quorus_client::Client, run_id: &str) {
+pub async fn begin(client: &quorus_sdk::Client, run_id: &str) {
     let input = Some(v1::Payload { data: r#"{"region": "eu-west", "replicas": 2}"#.into(), encoding: "json".into() });
     let request = v1::StartRunRequest { workflow: "failover".into(), run_id: run_id.into(), input, ..Default::default() };
     client.start_run(request).await.unwrap();

@@ -1,7 +1,7 @@
 //! Tests of the search, times, namespaces and users' texts, in a browser.
 
-use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 use thirtyfour::Key;
 

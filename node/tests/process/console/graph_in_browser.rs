@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorus_client::Output;
 use quorus_proto::v1::{self, StepStatus};
+use quorus_sdk::Output;
 use serde_json::{Value, json};
 use thirtyfour::Key;
 

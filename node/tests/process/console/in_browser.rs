@@ -11,8 +11,8 @@ use axum::{
     response::{Html, Response},
     routing,
 };
-use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 use thirtyfour::Key;
 

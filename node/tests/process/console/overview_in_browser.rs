@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use quorus_client::{Output, TaskContext, TaskError, v1::RunStatus};
+use quorus_sdk::{Output, TaskContext, TaskError, v1::RunStatus};
 use serde_json::{Value, json};
 
 use crate::{
@@ -213,7 +213,7 @@ async fn overviews_tell_of_runs_that_can_not_go_on_and_count_stopped_and_repaire
         until_status(&client, id, status).await;
     }
     let good = get(&client, "good").await;
-    let took = quorus_spec::text::span(quorus_spec::text::between(good.started_at.as_ref(), good.ended_at.as_ref()).unwrap());
+    let took = quorus_text::span(quorus_text::between(good.started_at.as_ref(), good.ended_at.as_ref()).unwrap());
     has(&browser, &page("workflow?name=pay"), "#workflow-facts", &["50%", "1 repaired", &took]).await;
     has(&browser, &page("workflows"), "#workflows", &["50% 1 repaired"]).await;
     has(&browser, &page("costs"), "#figures", &["pay", "50%"]).await;

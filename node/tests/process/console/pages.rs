@@ -167,7 +167,7 @@ async fn runs_are_found_by_the_filter_of_the_command_line() {
 }
 
 /// Starts the run `r` with thousands of failed items, and waits for its end.
-pub async fn start_many(client: &quorus_client::Client) {
+pub async fn start_many(client: &quorus_sdk::Client) {
     let yaml = "api_version: quorus/v1
 kind: Workflow
 metadata: {name: many}
@@ -389,7 +389,7 @@ kind: Schedule
 metadata: {name: yearly}
 spec: {cron: \"0 0 1 1 *\", run: {workflow: render}}
 ";
-    let schedule = Some(quorus_spec::read_resource(yaml, "schedule.yaml", "Schedule").unwrap());
+    let schedule = Some(quorus_language::read_resource(yaml, "schedule.yaml", "Schedule").unwrap());
     client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
     let browser = Browser::of(&cluster);
     let page = "schedules?schedule=yearly";

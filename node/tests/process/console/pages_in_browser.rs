@@ -1,7 +1,7 @@
 //! Tests the editor, and the pages of policies, costs and the cluster.
 
-use quorus_client::{Client, Output, TaskContext};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskContext};
 use serde_json::json;
 
 use crate::{

@@ -5,8 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use quorus_client::{Output, TaskContext, TaskError};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Output, TaskContext, TaskError};
 use reqwest::StatusCode;
 
 use crate::{

@@ -5,8 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use quorus_client::{Client, Output, TaskContext, TaskError};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepStatus};
+use quorus_sdk::{Client, Output, TaskContext, TaskError};
 use serde_json::{Value, json};
 use thirtyfour::{By, Key};
 
@@ -250,7 +250,7 @@ async fn steer_active_runs(person: &Person, client: &Client) {
 
 async fn backfill(person: &Person, client: &Client) {
     let yaml = "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: yearly}\nspec: {cron: '0 0 1 1 *', run: {workflow: waits}}";
-    let schedule = Some(quorus_spec::read_resource(yaml, "schedule.yaml", "Schedule").unwrap());
+    let schedule = Some(quorus_language::read_resource(yaml, "schedule.yaml", "Schedule").unwrap());
     client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
     let state = async || client.get_schedule(v1::GetScheduleRequest { name: "yearly".into(), ..Default::default() }).await.unwrap();
     person.visit("schedules?schedule=yearly").await;
@@ -271,7 +271,7 @@ async fn backfill(person: &Person, client: &Client) {
 
 async fn override_an_objective_and_a_calendar(person: &Person, client: &Client) {
     let yaml = "api_version: quorus/v1\nkind: Slo\nmetadata: {name: rollouts}\nspec: {workflows: [rollout], objective: 99, when_spent: hold_changes}";
-    let slo = Some(quorus_spec::read_resource(yaml, "slo.yaml", "Slo").unwrap());
+    let slo = Some(quorus_language::read_resource(yaml, "slo.yaml", "Slo").unwrap());
     client.apply_slo(v1::ApplySloRequest { slo, principal: None }).await.unwrap();
     let of_objective = async || client.list_slos(v1::ListSlosRequest::default()).await.unwrap().slos.remove(0).overridden;
     person.visit("objectives?slo=rollouts").await;
@@ -282,7 +282,7 @@ async fn override_an_objective_and_a_calendar(person: &Person, client: &Client) 
     assert_eq!(of_objective().await, None);
 
     let yaml = "api_version: quorus/v1\nkind: Calendar\nmetadata: {name: freeze}\nspec: {days: ['2020-12-24'], hold_changes: true}";
-    let calendar = Some(quorus_spec::read_resource(yaml, "calendar.yaml", "Calendar").unwrap());
+    let calendar = Some(quorus_language::read_resource(yaml, "calendar.yaml", "Calendar").unwrap());
     client.apply_calendar(v1::ApplyCalendarRequest { calendar, principal: None }).await.unwrap();
     person.visit("schedules").await;
     person.change("override", &[("reason", "an urgent patch")]).await;

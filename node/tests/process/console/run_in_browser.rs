@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use quorus_client::{Output, TaskContext, TaskError};
 use quorus_proto::v1::RunStatus;
+use quorus_sdk::{Output, TaskContext, TaskError};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 

@@ -4,8 +4,8 @@ use std::{fs, sync::Arc};
 
 use axum::{Router, extract::State, http::header::CONTENT_TYPE, routing::get};
 use parking_lot::Mutex;
-use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Output;
 use serde_json::{Value, json};
 
 use super::git_sync::{serve, slack, stdout_of};
@@ -122,7 +122,7 @@ spec: {task_type: work, budget: {unit: quorus.attempts, limit: 3, per: month, on
 async fn tasks_that_are_ready_together_do_not_exceed_a_budget_of_attempts() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    let limit = Some(quorus_spec::read_resource(FIXES, "limit.yaml", "Limit").unwrap());
+    let limit = Some(quorus_language::read_resource(FIXES, "limit.yaml", "Limit").unwrap());
     client.apply_limit(v1::ApplyLimitRequest { limit, ..Default::default() }).await.unwrap();
     let revision = apply(&client, &chain("fix", 1)).await;
     let record = Record::default();

@@ -3,11 +3,11 @@
 //! The six files (WfFormat 1.5, WfCommons) are not part of this project. `QUORUS_WFINSTANCES` names
 //! their folder.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, process::Stdio, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quorus_client::{Output, Worker};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Output, Worker};
 use tokio::sync::Semaphore;
 
 use crate::harness::*;
@@ -52,13 +52,16 @@ async fn imported_workflows_execute_each_step_once_in_order_while_two_nodes_die(
     assert_eq!(files.len(), 6, "all recorded workflows are there");
     let mut runs = Vec::new();
     for (number, path) in files.iter().enumerate() {
-        let imported = quorus_spec::wfformat::import(&std::fs::read_to_string(path).unwrap()).unwrap();
-        let name = imported.workflow.metadata.as_ref().unwrap().name.clone();
-        let definition = Some(v1::apply_workflow_request::Definition::Workflow(imported.workflow.clone()));
+        let imported =
+            quorus(&cluster).args(["import", "wfformat"]).arg(path).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+        assert!(imported.status.success(), "{}", String::from_utf8_lossy(&imported.stderr));
+        let workflow = quorus_language::read(&String::from_utf8(imported.stdout).unwrap(), "imported").workflow.unwrap();
+        let name = workflow.metadata.as_ref().unwrap().name.clone();
+        let definition = Some(v1::apply_workflow_request::Definition::Workflow(workflow.clone()));
         let applied = client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.unwrap();
         let run_id = format!("imported-{number}");
         start(&client, &name, &run_id, applied.revision).await;
-        runs.push((run_id, imported.workflow));
+        runs.push((run_id, workflow));
     }
     for node in [1, 2] {
         let before = times.lock().len();

@@ -14,8 +14,8 @@ use std::{
 use axum::{Router, body::Bytes, extract, routing::post};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorus_client::{Client, Output, TaskContext, TaskError};
 use quorus_proto::v1;
+use quorus_sdk::{Client, Output, TaskContext, TaskError};
 use serde_json::{Value, json};
 
 use crate::{
@@ -104,9 +104,9 @@ async fn every_panel_has_data_after_a_few_runs() {
     let folder = examples().join("observability");
     apply(&client, RELEASE).await;
     objectives::apply_slo(&client, &objectives::SLO.replace("hold_changes", "alert")).await;
-    let trigger = Some(quorus_spec::read_resource(ALERTS, "alerts.yaml", "Trigger").unwrap());
+    let trigger = Some(quorus_language::read_resource(ALERTS, "alerts.yaml", "Trigger").unwrap());
     client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.unwrap();
-    let policy = Some(quorus_spec::read_resource(POLICY, "policy.yaml", "Policy").unwrap());
+    let policy = Some(quorus_language::read_resource(POLICY, "policy.yaml", "Policy").unwrap());
     client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None }).await.unwrap();
     let _worker = work(&cluster, "w", 2, &Record::default(), |context: TaskContext| async move {
         if context.task().attempt == 1 { Err(TaskError::failed("Flaky", "try again")) } else { Ok(Output::from(json!(1))) }

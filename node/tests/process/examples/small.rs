@@ -8,8 +8,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::{

@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 use sha2::{Digest, Sha256};
 use tokio::{io::AsyncReadExt, io::AsyncWriteExt, net::TcpStream};
 

@@ -9,7 +9,7 @@ use std::{
 
 pub use quorus_chaos_base::process::Signal;
 use quorus_chaos_base::{cluster::free_ports, process::Process};
-use quorus_client::Client;
+use quorus_sdk::Client;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
 pub mod runs;

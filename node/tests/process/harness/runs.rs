@@ -1,7 +1,7 @@
 //! Helpers that read a run or wait for its state.
 
-use quorus_client::{Client, Error};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Client, Error};
 use tonic::Code;
 
 use crate::harness::*;

@@ -2,8 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-use quorus_client::Client;
 use quorus_proto::v1;
+use quorus_sdk::Client;
 
 use super::{Cluster, eventually, key};
 
@@ -64,8 +64,8 @@ impl Cluster {
     }
 
     /// Trusts the root of the cluster, which the first node has made.
-    pub fn tls(&self) -> quorus_client::Tls {
-        quorus_client::Tls { ca_file: Some(self.data(self.nodes.ids()[0]).join("trust/ca.pem")), ..Default::default() }
+    pub fn tls(&self) -> quorus_sdk::Tls {
+        quorus_sdk::Tls { ca_file: Some(self.data(self.nodes.ids()[0]).join("trust/ca.pem")), ..Default::default() }
     }
 
     /// A client of all nodes, with encrypted connections. It may do everything but execute tasks.
@@ -76,6 +76,6 @@ impl Cluster {
     /// A client with encrypted connections and a credential.
     pub fn secure_client_with(&self, endpoints: Vec<String>, credential: Option<String>) -> Client {
         let connector = Some(self.tls().connector().unwrap());
-        Client::new(quorus_client::Options { endpoints, connector, credential, ..Default::default() }).unwrap()
+        Client::new(quorus_sdk::Options { endpoints, connector, credential, ..Default::default() }).unwrap()
     }
 }

@@ -4,7 +4,7 @@
 use std::{future::Future, sync::Arc};
 
 use parking_lot::Mutex;
-use quorus_client::{Output, TaskContext, TaskError, Worker};
+use quorus_sdk::{Output, TaskContext, TaskError, Worker};
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::harness::Cluster;

@@ -69,7 +69,7 @@ async fn a_report_adds_up_the_price_of_runs_from_the_cluster_and_from_its_export
 
     for id in ["one", "three"] {
         let run = end(&client, id).await;
-        let recorded = quorus_spec::text::between(run.started_at.as_ref(), run.ended_at.as_ref()).unwrap().as_secs_f64();
+        let recorded = quorus_text::between(run.started_at.as_ref(), run.ended_at.as_ref()).unwrap().as_secs_f64();
         let usd = run.usage["usd"];
         assert!(0.4 <= usd && usd <= recorded + 0.01, "{usd} usd for a run of {recorded} s");
     }
@@ -100,7 +100,7 @@ async fn a_report_adds_up_the_price_of_runs_from_the_cluster_and_from_its_export
     apply(&client, LARGE).await;
     type_in(&cluster, OK, &["start", "large", "--id", "large", "--wait"]);
     let run = end(&client, "large").await;
-    let recorded = quorus_spec::text::between(run.started_at.as_ref(), run.ended_at.as_ref()).unwrap().as_secs_f64();
+    let recorded = quorus_text::between(run.started_at.as_ref(), run.ended_at.as_ref()).unwrap().as_secs_f64();
     let usd = run.usage["usd"];
     assert!(1.0 <= usd && usd <= 2.0 * (recorded + 0.01), "{usd} usd for two slots in a run of {recorded} s");
 }

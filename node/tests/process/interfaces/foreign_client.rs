@@ -4,7 +4,6 @@
 use std::process::Stdio;
 
 use prost::Message;
-use quorus_client::{Error, v1};
 use quorus_proto::{
     MAX_MESSAGE_METADATA, REFERENCE_ENCODING,
     v1::{
@@ -13,6 +12,7 @@ use quorus_proto::{
         trigger_service_client::TriggerServiceClient, workflow_service_client::WorkflowServiceClient,
     },
 };
+use quorus_sdk::{Error, v1};
 use tonic::{Code, Request, Status, transport::Channel};
 use tonic_types::StatusExt;
 

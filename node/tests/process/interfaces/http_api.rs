@@ -128,7 +128,7 @@ async fn curl_gets_the_cause_of_each_refusal() {
     let utf_16: Vec<u8> = "\u{feff}{\"workflow\": \"waits\",\r\n\"input\": \"ä\"}".encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_eq!(refusal("RunService/StartRun", &[], &utf_16), "200");
 
-    let internal = quorus_spec::render::POOL.services().filter(|service| service.package_name() != "quorus.v1");
+    let internal = quorus_language::render::POOL.services().filter(|service| service.package_name() != "quorus.v1");
     for service in internal {
         let method = service.methods().next().unwrap();
         for name in [service.name(), service.full_name()] {
@@ -181,9 +181,9 @@ async fn curl_has_the_permissions_and_the_audit_entries_of_grpc() {
 #[ignore = "needs curl"]
 async fn curl_reaches_every_method_that_takes_no_stream() {
     let cluster = Cluster::start(1).await;
-    let file = quorus_spec::json::openapi();
+    let file = quorus_language::json::openapi();
     let paths: Vec<_> = file["paths"].as_object().unwrap().keys().collect();
-    assert_eq!(paths.len() + 1, quorus_spec::json::methods().count(), "only the stream of workers is missing");
+    assert_eq!(paths.len() + 1, quorus_language::json::methods().count(), "only the stream of workers is missing");
     let urls = paths.iter().map(|path| format!("http://{}{path}", cluster.http_address(1)));
     let done = curl().args(["--json", "{}", "--write-out", "=%{http_code} %{url}\n"]).args(urls).output().unwrap();
     let text = String::from_utf8(done.stdout).unwrap();

@@ -1,7 +1,7 @@
 //! Tests that invalid requests get the documented answer and change nothing.
 
-use quorus_client::{Client, Error};
 use quorus_proto::v1::{self, worker_service_client::WorkerServiceClient};
+use quorus_sdk::{Client, Error};
 use tonic::Code;
 
 use crate::harness::*;
@@ -195,7 +195,7 @@ async fn a_gate_whose_endpoint_is_down_is_tried_again_and_then_fails_with_the_ca
 async fn fails(cluster: &Cluster, workflow: &str, input: &str) -> v1::Failure {
     let client = cluster.client();
     let record = Record::default();
-    let _worker = work(cluster, "w", 1, &record, |_| async { Ok(quorus_client::Output::from(serde_json::json!(1))) });
+    let _worker = work(cluster, "w", 1, &record, |_| async { Ok(quorus_sdk::Output::from(serde_json::json!(1))) });
     let input = Some(v1::Payload { data: input.to_owned().into(), encoding: String::new() });
     let request = v1::StartRunRequest { workflow: workflow.into(), run_id: workflow.into(), input, ..Default::default() };
     client.start_run(request).await.unwrap();

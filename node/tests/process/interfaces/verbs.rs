@@ -6,8 +6,8 @@ use std::{
     process::Stdio,
 };
 
-use quorus_client::{Output, TaskError};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Output, TaskError};
 use serde_json::json;
 
 use crate::{examples::scenarios::Running, harness::*};

@@ -3,8 +3,8 @@
 
 use std::process::Stdio;
 
-use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::Output;
 use tonic::Code;
 
 use crate::{

@@ -13,8 +13,8 @@ use axum::{
     routing::any,
 };
 use parking_lot::Mutex;
-use quorus_client::{Secrets, TaskContext, TaskError, Worker};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Secrets, TaskContext, TaskError, Worker};
 use serde_json::{Value, json};
 
 use crate::{examples::scenarios::Running, harness::*};

@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use quorus_client::{Output, TaskError};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Output, TaskError};
 use tokio::sync::Semaphore;
 
 use crate::harness::{runs::get, *};

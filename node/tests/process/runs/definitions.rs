@@ -1,7 +1,7 @@
 //! Tests of the versions of a workflow, and of the reasons why a definition can't be deleted.
 
-use quorus_client::Error;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Error;
 use tonic::Code;
 
 use crate::harness::*;

@@ -8,8 +8,8 @@ use std::{
     },
 };
 
-use quorus_client::{Client, Output, TaskContext, TaskError};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskContext, TaskError};
 use serde_json::json;
 
 use crate::harness::{runs::*, *};

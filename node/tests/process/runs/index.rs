@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use quorus_client::{Client, Output, TaskError};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskError};
 use tonic::Code;
 
 use crate::harness::*;
@@ -94,7 +94,7 @@ async fn end_of(client: &Client, run_id: &str) {
     let request = v1::GetRunRequest { run_id: run_id.to_owned(), ..Default::default() };
     eventually(&format!("{run_id} ends"), || async {
         match client.get_run(request.clone()).await {
-            Ok(run) => quorus_client::is_final(run.status()).then_some(()),
+            Ok(run) => quorus_sdk::is_final(run.status()).then_some(()),
             Err(error) => (error.reason() == "RUN_NOT_FOUND").then_some(()),
         }
     })

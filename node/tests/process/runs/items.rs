@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use quorus_client::{Client, Output, TaskError};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Client, Output, TaskError};
 use tokio::sync::Semaphore;
 
 use crate::harness::{

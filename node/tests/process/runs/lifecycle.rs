@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use quorus_client::{Error, Output, TaskContext, TaskError};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepStatus};
+use quorus_sdk::{Error, Output, TaskContext, TaskError};
 use tokio::sync::Notify;
 use tonic::Code;
 
@@ -219,7 +219,7 @@ spec:
     let _worker = work(&cluster, "w", 4, &record, answer.clone());
     start(&client, "stuck", "r", revision).await;
     until_status(&client, "r", RunStatus::NeedsAttention).await;
-    let late = quorus_client::Worker::builder(cluster.endpoints()).name("late").queue("late").register("work", answer).build().unwrap();
+    let late = quorus_sdk::Worker::builder(cluster.endpoints()).name("late").queue("late").register("work", answer).build().unwrap();
     let _late = tokio::spawn(async move { late.run(std::future::pending::<()>()).await });
     eventually("the late worker is there", || async {
         let workers = client.list_workers(v1::ListWorkersRequest::default()).await.ok()?.workers;

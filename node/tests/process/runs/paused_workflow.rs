@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorus_client::{Client, Output};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Client, Output};
 use tokio::sync::Semaphore;
 
 use crate::harness::{runs::get, *};
@@ -69,7 +69,7 @@ async fn a_paused_workflow_begins_nothing_until_it_is_resumed_through_the_death_
     assert!(!pause(&client).await.changed, "it is paused already");
 
     // A schedule and a parent run start runs of the paused workflow, too.
-    let text = quorus_spec::read_resource(SCHEDULE, "schedule.yaml", "Schedule").unwrap();
+    let text = quorus_language::read_resource(SCHEDULE, "schedule.yaml", "Schedule").unwrap();
     client.apply_schedule(v1::ApplyScheduleRequest { schedule: Some(text), ..Default::default() }).await.unwrap();
     start(&client, "parent", "p", revision).await;
     let child = eventually("the child is parked, and its parent's step waits", || async {

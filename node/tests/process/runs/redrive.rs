@@ -11,8 +11,8 @@ use std::{
     },
 };
 
-use quorus_client::{Client, Output, TaskError};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskError};
 use serde_json::{Value, json};
 
 use crate::harness::*;
@@ -185,7 +185,7 @@ spec:
   output: '${steps.hosts.output}'
 ";
     let cut = |_| async { Ok(json!({"stdout": "1", "stdout_truncated": true, "stdout_bytes": 3_000_000, "incomplete": ["stdout"]})) };
-    let worker = quorus_client::Worker::builder(cluster.endpoints()).register("exec", cut).build().unwrap();
+    let worker = quorus_sdk::Worker::builder(cluster.endpoints()).register("exec", cut).build().unwrap();
     let worker = tokio::spawn(worker.run(std::future::pending()));
     start(&client, "cut", "r", apply(&client, workflow).await).await;
     assert_eq!(output(&end(&client, "r").await)["failed"], 1);

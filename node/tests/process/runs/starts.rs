@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_client::{Client, Error, TaskContext, Worker};
 use quorus_proto::v1::{self, ConflictPolicy, ReusePolicy, RunStatus, StartRunResponse};
+use quorus_sdk::{Client, Error, TaskContext, Worker};
 
 use crate::harness::*;
 

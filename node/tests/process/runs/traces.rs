@@ -9,8 +9,8 @@ use axum::{Router, body::Bytes, routing::post};
 use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, trace::v1::Span};
 use parking_lot::Mutex;
 use prost::Message;
-use quorus_client::Output;
 use quorus_proto::v1::RunStatus;
+use quorus_sdk::Output;
 use tokio::sync::Notify;
 
 use crate::{examples::scenarios::Running, harness::*};

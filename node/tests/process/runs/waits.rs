@@ -3,8 +3,8 @@
 
 use std::time::SystemTime;
 
-use quorus_client::{Output, TaskError};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Output, TaskError};
 
 use crate::harness::*;
 

@@ -13,7 +13,6 @@ use aws_lc_rs::{
 use axum::{Router, routing};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use bytes::Bytes;
-use quorus_client::{Client, Error, Options, Output, TaskContext, Worker, exit_code};
 use quorus_node_access::{Permission, ROLES};
 use quorus_proto::{
     peer::{ProposeRequest, ShareTrustRequest, node_service_client::NodeServiceClient, system_service_client::SystemServiceClient},
@@ -22,6 +21,7 @@ use quorus_proto::{
         task_outcome::Result as Ending,
     },
 };
+use quorus_sdk::{Client, Error, Options, Output, TaskContext, Worker, exit_code};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tonic::{

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use quorus_client::exit_code;
+use quorus_sdk::exit_code;
 
 use crate::harness::*;
 

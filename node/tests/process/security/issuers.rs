@@ -23,7 +23,7 @@ async fn a_person_is_one_person_and_no_schedule() {
         let rules = "[{when: \"has(claims.sub)\", roles: [starter, approver, managers]}]";
         let spec = format!("{{issuer: {{url: '{url}', audience: {name}, subject_claim: {claim}, rules: {rules}}}}}");
         let text = format!("api_version: quorus/v1\nkind: Access\nmetadata: {{name: {name}}}\nspec: {spec}\n");
-        let access = Some(quorus_spec::read_resource(&text, "access.yaml", "Access").unwrap());
+        let access = Some(quorus_language::read_resource(&text, "access.yaml", "Access").unwrap());
         admin.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.unwrap().warnings.join("\n")
     };
     for name in ["cli", "web"] {

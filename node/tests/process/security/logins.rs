@@ -8,8 +8,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-use quorus_client::{Client, exit_code};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
+use quorus_sdk::{Client, exit_code};
 use reqwest::{Url, header};
 use serde_json::{Value, json};
 
@@ -52,7 +52,7 @@ spec:
       - {{when: '"release" in claims.groups', roles: [approver, managers], namespaces: [default]}}
 "#
     );
-    let access = Some(quorus_spec::read_resource(&text, "corp.yaml", "Access").unwrap());
+    let access = Some(quorus_language::read_resource(&text, "corp.yaml", "Access").unwrap());
     admin.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.unwrap();
 }
 

@@ -9,8 +9,8 @@ use std::{
     },
 };
 
-use quorus_client::{Client, Output, TaskContext, Worker};
 use quorus_proto::v1::{self, RunStatus, Security};
+use quorus_sdk::{Client, Output, TaskContext, Worker};
 use serde_json::json;
 use tokio::{
     sync::{RwLock, oneshot},

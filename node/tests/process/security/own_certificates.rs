@@ -2,8 +2,8 @@
 
 use std::{path::Path, process::Stdio};
 
-use quorus_client::{Client, Options, Tls};
 use quorus_proto::v1::{self, Security};
+use quorus_sdk::{Client, Options, Tls};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };

@@ -1,8 +1,8 @@
 //! Tests of schedules and triggers in a secure cluster: they have the permissions of the principal who applied them
 //! last.
 
-use quorus_client::Client;
 use quorus_proto::v1::{self, FiringStatus};
+use quorus_sdk::Client;
 use tonic::Code;
 
 use crate::{
@@ -32,7 +32,7 @@ spec: {auth: {unsigned: true}, start: {workflow: quick}}
 ";
 
 fn beat() -> v1::ApplyScheduleRequest {
-    let schedule = quorus_spec::read_resource(BEAT, "beat.yaml", "Schedule").unwrap();
+    let schedule = quorus_language::read_resource(BEAT, "beat.yaml", "Schedule").unwrap();
     v1::ApplyScheduleRequest { schedule: Some(schedule), ..Default::default() }
 }
 
@@ -45,7 +45,7 @@ async fn only_those_who_may_start_runs_learn_which_triggers_exist() {
     std::fs::write(&secret, "s3cret").unwrap();
     let signed = POSTS.replace("posts", "signed").replace("unsigned: true", &format!("bearer: {{file: {}}}", secret.display()));
     for text in [POSTS, &signed] {
-        let trigger = quorus_spec::read_resource(text, "trigger.yaml", "Trigger").unwrap();
+        let trigger = quorus_language::read_resource(text, "trigger.yaml", "Trigger").unwrap();
         owner.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
     }
     let of = |namespace: &'static str| {
@@ -90,7 +90,7 @@ async fn schedules_and_triggers_have_the_permissions_of_their_owner() {
     let author = with(&cluster, &key(&admin, owner, of("cron", "author")).await);
     apply(&author, QUICK).await;
     assert!(author.apply_schedule(beat()).await.unwrap().changed);
-    let trigger = quorus_spec::read_resource(POSTS, "posts.yaml", "Trigger").unwrap();
+    let trigger = quorus_language::read_resource(POSTS, "posts.yaml", "Trigger").unwrap();
     author.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
     fires(&client, FiringStatus::Started).await;
     let sender = key(&admin, "00000000000000e2", of("sender", "starter")).await;
@@ -151,12 +151,12 @@ async fn runs_of_a_verified_owner_are_verified_and_viewers_see_no_concurrency_ke
     let (cluster, _) = Cluster::start_secure(1).await;
     let (admin, owner) = (cluster.local_admin(), cluster.secure_client());
     let policy = "api_version: quorus/v1\nkind: Policy\nmetadata: {name: known}\nspec: {at: start, mode: enforce, require: caller.verified, message: who}";
-    let policy = quorus_spec::read_resource(policy, "policy.yaml", "Policy").unwrap();
+    let policy = quorus_language::read_resource(policy, "policy.yaml", "Policy").unwrap();
     owner.apply_policy(v1::ApplyPolicyRequest { policy: Some(policy), ..Default::default() }).await.unwrap();
     apply(&owner, QUICK).await;
     owner.apply_schedule(beat()).await.unwrap();
     fires(&owner, FiringStatus::Started).await;
-    let trigger = quorus_spec::read_resource(POSTS, "posts.yaml", "Trigger").unwrap();
+    let trigger = quorus_language::read_resource(POSTS, "posts.yaml", "Trigger").unwrap();
     owner.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
     assert_eq!(ask(&cluster, "POST /hooks/shop/posts", cluster.key.as_deref(), "{}").await.0, 202);
 

@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use quorus_client::{Client, Error, Output};
 use quorus_proto::v1::{self, EventType, RunStatus, StepStatus};
+use quorus_sdk::{Client, Error, Output};
 use serde_json::json;
 
 use crate::{
@@ -18,7 +18,7 @@ fn document(kind: &str, name: &str, spec: &str) -> String {
 }
 
 pub fn policy(name: &str, spec: &str) -> v1::Policy {
-    quorus_spec::read_resource(&document("Policy", name, spec), "policy.yaml", "Policy").unwrap()
+    quorus_language::read_resource(&document("Policy", name, spec), "policy.yaml", "Policy").unwrap()
 }
 
 async fn apply_policy(client: &Client, name: &str, spec: &str) -> v1::ApplyPolicyResponse {
@@ -85,14 +85,14 @@ async fn a_policy_denies_every_kind_of_start_and_ends_no_other_run() {
     assert_denied(client.redrive_dead_letter(redrive).await, "closed");
 
     let schedule = document("Schedule", "nightly", "{every: 30d, run: {workflow: waits}}");
-    let schedule = Some(quorus_spec::read_resource(&schedule, "schedule.yaml", "Schedule").unwrap());
+    let schedule = Some(quorus_language::read_resource(&schedule, "schedule.yaml", "Schedule").unwrap());
     client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
     client.trigger_schedule(v1::TriggerScheduleRequest { name: "nightly".into(), ..Default::default() }).await.unwrap();
     let failed = || async { firings(&client, "nightly").await?.into_iter().find(|firing| firing.reason == "POLICY_DENIED") };
     assert_names(&eventually("the firing has failed", failed).await.message, "closed");
 
     let trigger = document("Trigger", "pushes", "{auth: {unsigned: true}, start: {workflow: waits}}");
-    let trigger = Some(quorus_spec::read_resource(&trigger, "trigger.yaml", "Trigger").unwrap());
+    let trigger = Some(quorus_language::read_resource(&trigger, "trigger.yaml", "Trigger").unwrap());
     client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.unwrap();
     let answer = post(&cluster.http_address(1), "/hooks/default/pushes", &[], "{}").await;
     assert_eq!((answer.status, &answer.body["error"]["reason"]), (422, &json!("POLICY_DENIED")), "{}", answer.body);

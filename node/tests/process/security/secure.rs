@@ -6,8 +6,8 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use quorus_client::{Client, Options, Output, TaskContext, Tls, Worker, exit_code};
 use quorus_proto::v1::{self, Security};
+use quorus_sdk::{Client, Options, Output, TaskContext, Tls, Worker, exit_code};
 use tonic::transport::Endpoint;
 
 use crate::{cluster::members::replace, examples::scenarios::Running, harness::*, security::matrix::lets_in};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use quorus_client::Output;
 use quorus_proto::v1;
+use quorus_sdk::Output;
 use tokio::sync::Semaphore;
 
 use super::{User, doc, exec, has, workflow};

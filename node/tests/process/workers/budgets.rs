@@ -1,8 +1,8 @@
 //! Tests of budgets on real nodes. The usage that attempts report counts on whichever node they
 //! run. When the budget is used up, no new attempt begins.
 
-use quorus_client::{Client, Output, TaskContext};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskContext};
 
 use crate::{harness::*, workers::flow::until_limit_is_known};
 
@@ -115,7 +115,7 @@ kind: Limit
 metadata: {name: teams}
 spec: {match: \"run.labels.team != 'free'\", key: '${run.labels.team}', budget: {unit: usd, limit: 4, per: month}}
 ";
-    let limit = Some(quorus_spec::read_resource::<v1::Limit>(limit, "teams.yaml", "Limit").unwrap());
+    let limit = Some(quorus_language::read_resource::<v1::Limit>(limit, "teams.yaml", "Limit").unwrap());
     client.apply_limit(v1::ApplyLimitRequest { limit, ..Default::default() }).await.unwrap();
     apply(&client, &chain("short", 1)).await;
     let min_revision = apply(&client, TRAIN).await;

@@ -9,8 +9,8 @@ use std::{
     },
 };
 
-use quorus_client::{Client, Output, TaskContext, TaskError, Worker};
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::{Client, Output, TaskContext, TaskError, Worker};
 use tokio::{sync::Semaphore, task::JoinHandle};
 
 use crate::harness::*;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use quorus_client::Client;
 use quorus_proto::v1::{
     self, task_outcome::Result as Ending, work_request, work_response::Message, worker_service_client::WorkerServiceClient,
 };
+use quorus_sdk::Client;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
@@ -150,7 +150,7 @@ async fn a_checkpoint_that_its_run_has_no_room_for_is_refused_and_the_attempt_go
     let _worker = work(&cluster, "w", 1, &Record::default(), |context| async move {
         let refusal = context.try_checkpoint(serde_json::json!("x".repeat(MIB + 1))).await.unwrap_err();
         context.try_checkpoint(serde_json::json!("small")).await.unwrap();
-        Ok(quorus_client::Output::from(serde_json::json!(refusal.to_string())))
+        Ok(quorus_sdk::Output::from(serde_json::json!(refusal.to_string())))
     });
     start(&client, "chain", "r", apply(&client, &chain("chain", 1)).await).await;
     let step = end(&client, "r").await.steps.remove(0);

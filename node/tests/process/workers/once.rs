@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use quorus_chaos_base::workers::Workers;
-use quorus_client::Output;
 use quorus_proto::v1::{RunStatus, StepStatus};
+use quorus_sdk::Output;
 use serde_json::json;
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Tests of tasks that take several slots, with a worker that knows nothing of slots.
 
-use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus, task_outcome::Result as Ending, work_request::Message};
+use quorus_sdk::Client;
 use tonic::transport::Endpoint;
 
 use super::foreign_worker::Foreign;

@@ -2,8 +2,8 @@
 
 use std::{fs, process::Command};
 
-use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus};
+use quorus_sdk::Client;
 use serde_json::{Value, json};
 
 use crate::{

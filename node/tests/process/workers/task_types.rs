@@ -1,7 +1,7 @@
 //! Tests of workers that share a queue, and know different types of tasks.
 
-use quorus_client::Client;
 use quorus_proto::v1::{self, task_outcome::Result as Ending};
+use quorus_sdk::Client;
 use tonic::transport::Endpoint;
 
 use super::foreign_worker::Foreign;

@@ -1,5 +1,5 @@
 // The worker's side of the lease protocol (docs/design/leases.md), without I/O and without a clock: events come in with
-// their time in milliseconds, and actions go out. It follows `node/lease`, and passes the same vectors.
+// their time in milliseconds, and actions go out. It follows `node/shared/lease`, and passes the same vectors.
 
 import { byteLength } from "../../payload.js";
 import { isAppend, type Lease, type Outcome, type Stored, type Usage } from "../protocol.js";

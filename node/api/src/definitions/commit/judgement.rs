@@ -2,6 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_language::Library;
+use quorus_language::{
+    DEFAULT_NAMESPACE, Problem,
+    applying::{Definition, SET_LABEL, pruning::ALL_NAMESPACES},
+};
 use quorus_node_request::{
     definitions::resource,
     wire::{
@@ -20,12 +25,7 @@ use quorus_node_state::{
     system::{Commit, DefinitionKey, Draft, StoredDefinition, SystemAnswer, SystemCommand},
 };
 use quorus_proto::v1::{self, DefinitionEffect as Effect, any_definition::Definition as Typed};
-use quorus_spec::Library;
-use quorus_spec::{
-    DEFAULT_NAMESPACE, Problem,
-    applying::{Definition, SET_LABEL, pruning::ALL_NAMESPACES},
-    text::plural,
-};
+use quorus_text::plural;
 use tonic::{Code, Status};
 
 use super::{

@@ -76,7 +76,7 @@ impl Checked {
         match definition {
             Typed::Workflow(workflow) => {
                 let checked = planned(workflow.into())?;
-                check_format(context, quorus_spec::needed_format(&checked.workflow)).await?;
+                check_format(context, quorus_language::needed_format(&checked.workflow)).await?;
                 let command = checked.command(principal.clone());
                 if checked.workflow.spec.as_ref().is_some_and(|spec| !spec.templates.is_empty() || spec.defaults.is_some()) {
                     return Ok((Self::Expanding(checked.workflow.into(), principal), command));
@@ -127,7 +127,7 @@ impl Checked {
 }
 
 fn planned(workflow: Box<v1::Workflow>) -> Result<workflow_service::Checked, Status> {
-    let checked = workflow_service::check(Some(DefinitionSource::Message(workflow)), &quorus_spec::Library::default());
+    let checked = workflow_service::check(Some(DefinitionSource::Message(workflow)), &quorus_language::Library::default());
     checked.map_err(|problems| errors::invalid_workflow(&problems))
 }
 

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_language::{
+    Problem,
+    applying::{Kind, pruning},
+};
 use quorus_node_request::{definitions::resource, wire::RequestContext};
 use quorus_node_service::{ServiceContext, system::in_use};
 use quorus_node_state::system::{DefinitionKey, Draft};
 use quorus_proto::v1;
-use quorus_spec::{
-    Problem,
-    applying::{Kind, pruning},
-    text::plural,
-};
+use quorus_text::plural;
 use tonic::{Code, Status};
 
 use super::{part, set::Set};

@@ -123,7 +123,7 @@ impl Set {
 
 #[cfg(test)]
 mod tests {
-    use quorus_spec::applying::Kind;
+    use quorus_language::applying::Kind;
 
     use super::*;
 

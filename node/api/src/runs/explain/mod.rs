@@ -21,7 +21,7 @@ use quorus_node_service::{ServiceContext, captions, compare_run, possible_repair
 use quorus_node_state::{store::LoadedRun, system::FlowState};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
-use quorus_spec::text::{namespace_option, plural, shell_word};
+use quorus_text::{namespace_option, plural, shell_word};
 use tonic::Status;
 
 use super::{awaited_limits, measured};

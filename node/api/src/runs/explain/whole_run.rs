@@ -11,7 +11,7 @@ use quorus_node_state::{
 };
 use quorus_proto::v1::{self, RunReasonKind as Kind};
 use quorus_raft::GroupId;
-use quorus_spec::text::{Reason, named, namespace_option, newer_version};
+use quorus_text::{Reason, named, namespace_option, newer_version};
 use tonic::Status;
 
 use super::with_reason;

@@ -9,8 +9,8 @@ use std::{
 };
 
 use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, StepId};
+use quorus_language::has_effect;
 use quorus_proto::v1::{self, CompensationState, StepState, StepStatus};
-use quorus_spec::has_effect;
 
 use crate::graph::{compensation_inside, has_begun};
 

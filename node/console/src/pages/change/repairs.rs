@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 use quorus_engine::{KindName, OnItemFailure, Plan, PlannedKind, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
-use quorus_spec::{states::Settled, text};
+use quorus_text as text;
+use quorus_views::states::Settled;
 
 use super::{
     Change,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use quorus_proto::v1::{GetClusterStatusResponse, NodeState, NodeStatus, ReplicaMove, ShardStatus};
-use quorus_spec::text::{ShardGroup, moved_shards, plural, shard_groups, shard_names, shard_problem};
+use quorus_text::{ShardGroup, moved_shards, plural, shard_groups, shard_names, shard_problem};
 
 use crate::parts::{Tone, badge, when};
 

@@ -5,7 +5,7 @@ mod map;
 use axum::response::Response;
 use maud::{Markup, html};
 use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, ReplicaMove, ShardState};
-use quorus_spec::text::{
+use quorus_text::{
     ShardGroup, WorkStop, groups_summary, lacking_replicas, lacks_replica, move_progress, move_reason, moved_shards, plural, shard_groups,
     shard_names, shard_numbers, shard_problem, work_stop,
 };

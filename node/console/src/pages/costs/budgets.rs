@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, LimitStatus, LimitUse};
-use quorus_spec::{report::amount, text};
+use quorus_text as text;
+use quorus_views::report::amount;
 use tonic::Status;
 
 use crate::{

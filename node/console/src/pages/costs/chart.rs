@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use quorus_spec::report::{Period, amount, instant};
+use quorus_views::report::{Period, amount, instant};
 
 use super::{
     moment, name,
@@ -116,7 +116,7 @@ pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Marku
 fn short(number: f64) -> String {
     let (size, letter) =
         [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e4, "k")].into_iter().find(|(size, _)| number >= *size).unwrap_or((1.0, ""));
-    format!("{}{letter}", quorus_spec::text::amount(number / if letter == "k" { 1e3 } else { size }))
+    format!("{}{letter}", quorus_text::amount(number / if letter == "k" { 1e3 } else { size }))
 }
 
 /// Round times for the axis, with their texts.

@@ -14,10 +14,8 @@ use axum::response::Response;
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
-use quorus_spec::{
-    report::{By, Compared, Figures, Period, Report, amount, instant, success, timestamp},
-    text,
-};
+use quorus_text as text;
+use quorus_views::report::{By, Compared, Figures, Period, Report, amount, instant, success, timestamp};
 use tonic::{Code, Status};
 
 use self::sums::{Group, Sums};

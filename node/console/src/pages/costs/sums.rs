@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorus_proto::v1;
-use quorus_spec::report::{By, Period, Report, figure_notes, millis, removed_notes, timestamp};
+use quorus_views::report::{By, Period, Report, figure_notes, millis, removed_notes, timestamp};
 use tonic::Status;
 
 use crate::{calls::Calls, params::ALL_NAMESPACES};

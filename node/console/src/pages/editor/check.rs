@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorus_language::Library;
+use quorus_language::applying::{Definition, Kind};
+use quorus_language::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step};
 use quorus_proto::v1;
 use quorus_secrets::secret_problems;
-use quorus_spec::Library;
-use quorus_spec::applying::{Definition, Kind};
-use quorus_spec::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step};
 
 /// The largest number of documents in the editor.
 const DOCUMENTS_MAX: usize = 100;
@@ -40,13 +40,13 @@ impl Checked {
 
     /// Reads one document. Returns its definition if that has no mistakes.
     fn read(&mut self, document: &str, library: &Library) -> Vec<Definition> {
-        let with_kind = |read: quorus_spec::ReadResource| Some((Kind::named(&read.kind).filter(|kind| !kind.is_workflow())?, read));
-        let others: Vec<_> = quorus_spec::read_resources(document, SOURCE).into_iter().filter_map(with_kind).collect();
+        let with_kind = |read: quorus_language::ReadResource| Some((Kind::named(&read.kind).filter(|kind| !kind.is_workflow())?, read));
+        let others: Vec<_> = quorus_language::read_resources(document, SOURCE).into_iter().filter_map(with_kind).collect();
         let mut definitions = Vec::new();
         for (kind, read) in &others {
             let problems = kind.problems(read, secret_problems, library);
             self.diagnostics.extend(read.diagnostics.iter().cloned());
-            self.diagnostics.extend(quorus_spec::place(document, SOURCE, &read.kind, &problems));
+            self.diagnostics.extend(quorus_language::place(document, SOURCE, &read.kind, &problems));
             definitions.extend(Definition::read(read).filter(|_| problems.iter().all(|problem| problem.warning)));
         }
         // The reader of workflows also reports missing and unknown kinds.
@@ -88,10 +88,10 @@ fn check_within(text: &str, namespace: &str, steps_max: usize) -> Checked {
         for mut definition in checked.read(document, &library) {
             let (kind, name) = (definition.kind.name, definition.metadata.name.clone());
             if let Err(problem) = adopt_namespace(&mut definition, namespace) {
-                checked.diagnostics.extend(quorus_spec::place(document, SOURCE, kind, &[problem]));
+                checked.diagnostics.extend(quorus_language::place(document, SOURCE, kind, &[problem]));
             }
             if let Some(earlier) = first.insert((kind, definition.namespace(), name.clone()), document) {
-                checked.diagnostics.extend(quorus_spec::defined_twice(kind, &name, (earlier, SOURCE), (document, SOURCE)));
+                checked.diagnostics.extend(quorus_language::defined_twice(kind, &name, (earlier, SOURCE), (document, SOURCE)));
             }
             checked.definitions.push(definition);
         }

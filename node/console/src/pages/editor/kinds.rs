@@ -1,10 +1,10 @@
 //! Reads and applies definitions of all kinds.
 
 use prost_reflect::DynamicMessage;
+use quorus_language::applying::{Applied, Call, Definition, Kind, Stored};
 use quorus_node_request::wire::errors::{reason::FORMAT_NOT_ACTIVE, reason_of};
 use quorus_proto::REASON_METADATA;
 use quorus_proto::v1::{self, definition_service_client::DefinitionServiceClient};
-use quorus_spec::applying::{Applied, Call, Definition, Kind, Stored};
 use tonic::{Code, Request, Status, client::Grpc, metadata::MetadataValue};
 
 use crate::{calls::Calls, offer};

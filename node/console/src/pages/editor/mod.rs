@@ -18,10 +18,10 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use quorus_language::applying;
+use quorus_language::applying::{Definition, Kind};
 use quorus_node_base::aside;
 use quorus_proto::{REASON_CHARS_MAX, v1};
-use quorus_spec::applying;
-use quorus_spec::applying::{Definition, Kind};
 
 use self::{
     check::Checked,

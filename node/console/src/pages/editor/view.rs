@@ -1,9 +1,10 @@
 //! The markup of the editor: the text at the left, and what follows from it at the right.
 
 use maud::{Markup, html};
+use quorus_language::Diagnostic;
+use quorus_language::applying::Definition;
 use quorus_proto::REASON_CHARS_MAX;
-use quorus_spec::applying::Definition;
-use quorus_spec::{Diagnostic, text::plural};
+use quorus_text::plural;
 
 use super::{
     Stage,
@@ -230,7 +231,7 @@ fn applied(params: &Params, outcome: &Outcome) -> Markup {
 
 /// Links to the pages of a definition that was applied.
 fn links(definition: &Definition) -> Markup {
-    let namespace = definition.namespace().filter(|namespace| namespace != quorus_spec::DEFAULT_NAMESPACE).unwrap_or_default();
+    let namespace = definition.namespace().filter(|namespace| namespace != quorus_language::DEFAULT_NAMESPACE).unwrap_or_default();
     let link = |page: &str, field: &str| Params::default().with("namespace", &namespace).with(field, &definition.metadata.name).link(page);
     html! {
         span class="actions" {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, ShardState};
-use quorus_spec::text::{WorkStop, work_stop};
+use quorus_text::{WorkStop, work_stop};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 

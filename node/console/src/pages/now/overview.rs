@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, RunStatus};
-use quorus_spec::{report::Results, text};
+use quorus_text as text;
+use quorus_views::report::Results;
 
 use super::{Answers, LISTED, SINCE, needs::Needs};
 use crate::{

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use quorus_engine::failed_step;
 use quorus_node_request::labels;
 use quorus_proto::v1::{self, BreakerState, FiringStatus};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::needs::{Needs, schedule_name};
 use crate::{

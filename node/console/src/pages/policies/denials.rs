@@ -5,12 +5,10 @@ use std::time::{Duration, Instant};
 
 use prost_types::Timestamp;
 use quorus_engine::{denying_policies, failed_step, failure_type};
+use quorus_language::DEFAULT_NAMESPACE;
 use quorus_node_request::wire::errors::reason;
 use quorus_proto::v1::{self, PolicyPoint};
-use quorus_spec::{
-    DEFAULT_NAMESPACE,
-    report::{Period, millis, timestamp},
-};
+use quorus_views::report::{Period, millis, timestamp};
 use tonic::{Code, Status};
 
 use crate::{calls::Calls, params::ALL_NAMESPACES};

@@ -9,7 +9,8 @@ use axum::{http::StatusCode, response::Response};
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, PolicyMode, PolicyPoint, PolicyStatus};
-use quorus_spec::{report::Period, text};
+use quorus_text as text;
+use quorus_views::report::Period;
 
 use self::denials::{Denial, Denials};
 pub(crate) use self::overrides::change;

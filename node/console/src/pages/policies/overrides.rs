@@ -2,11 +2,9 @@
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
+use quorus_language::DEFAULT_NAMESPACE;
 use quorus_proto::v1::{self, PolicyPoint, PolicyStatus};
-use quorus_spec::{
-    DEFAULT_NAMESPACE,
-    text::{override_scope, shell_word},
-};
+use quorus_text::{override_scope, shell_word};
 use tonic::Status;
 
 use super::{View, denials::Denial, metadata, spec};

@@ -9,7 +9,7 @@ mod workers;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, QueueStatus, SelectorDemand, Switched};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use crate::{

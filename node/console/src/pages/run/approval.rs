@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{self, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::{
     Subject,
@@ -81,7 +81,7 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
     let words = match step.status() {
         StepStatus::Awaiting => format!("waits for {}", text::plural((approval.required as usize).saturating_sub(given), "approval")),
         StepStatus::Succeeded => "approved".to_owned(),
-        _ => quorus_spec::states::of_step(step, Default::default()),
+        _ => quorus_views::states::of_step(step, Default::default()),
     };
     let tone = if step.status() == StepStatus::Awaiting { Tone::Approval } else { step_tone(step.status()) };
     let failure = text::failure(step.failure.as_ref());

@@ -8,7 +8,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use quorus_engine::Repair;
 use quorus_proto::v1::{self, Baseline, ExplainRunResponse, Precedents, Remedy, RunStatus, UsualDuration};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::of_run;
 use crate::{

@@ -6,7 +6,7 @@ use quorus_proto::{
     REFERENCE_ENCODING,
     v1::{self, Payload},
 };
-use quorus_spec::text;
+use quorus_text as text;
 use serde_json::Value;
 
 use super::ansi::{Line, Style};

@@ -1,8 +1,9 @@
 //! The definition that a run executes, with its plan.
 
+use quorus_language::{Plan, planned_step};
 use quorus_node_base::aside;
 use quorus_proto::v1;
-use quorus_spec::{Plan, planned_step, states};
+use quorus_views::states;
 use tonic::{Code, Status};
 
 use super::Subject;
@@ -35,7 +36,7 @@ impl Definition {
     }
 
     pub(crate) fn of(workflow: v1::Workflow) -> Result<Self, Status> {
-        let (plan, problems) = quorus_spec::check(&workflow);
+        let (plan, problems) = quorus_language::check(&workflow);
         let mistake = || problems.into_iter().find(|problem| !problem.warning).map(|problem| problem.message).unwrap_or_default();
         let plan = plan.ok_or_else(|| Status::failed_precondition(mistake()))?;
         let steps = plan.steps.iter().map(|step| planned_step(&plan, step)).collect();

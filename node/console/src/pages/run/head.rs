@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use quorus_engine::KindName;
 use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
-use quorus_spec::{
-    states::{self, asks_people},
-    text,
-};
+use quorus_text as text;
+use quorus_views::states::{self, asks_people};
 
 use super::{
     ansi,

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, HistoryEvent};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::{Subject, ansi, to_step};
 use crate::{answer::Refusal, params::Params, parts::table, visitor::Visitor, zone};

@@ -5,7 +5,8 @@
 use maud::{Markup, html};
 use quorus_engine::{KindName, failed_step};
 use quorus_proto::v1::{self, StepState};
-use quorus_spec::{states::Items, text};
+use quorus_text as text;
+use quorus_views::states::Items;
 
 use super::Subject;
 use crate::{

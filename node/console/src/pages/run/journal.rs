@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use super::{Subject, ansi};

@@ -9,7 +9,7 @@ use axum::{
 use maud::{Markup, html};
 use prost_types::Timestamp;
 use quorus_proto::v1::{self, GetRunLogsResponse, StepLogLine};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use super::{

@@ -230,7 +230,7 @@ async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Stat
         run.steps.extend(next.steps);
         run.more_steps = next.more_steps;
     }
-    quorus_spec::states::mark_repairs(&mut run);
+    quorus_views::states::mark_repairs(&mut run);
     Ok(run)
 }
 

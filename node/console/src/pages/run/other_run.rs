@@ -2,9 +2,10 @@
 
 use maud::{Markup, html};
 use quorus_proto::{REFERENCE_ENCODING, v1};
-use quorus_spec::{
+use quorus_text as text;
+use quorus_views::{
     comparison::{Aspect, Comparison, Side, Step, Values, good_runs, is_good},
-    states, text,
+    states,
 };
 use tonic::{Code, Status};
 

@@ -3,10 +3,8 @@
 use maud::{Markup, html};
 use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{self, ExplainRunResponse, StepState, StepStatus};
-use quorus_spec::{
-    states::{Settled, asks_people},
-    text::{self, tree},
-};
+use quorus_text::{self as text, tree};
+use quorus_views::states::{Settled, asks_people};
 use serde_json::Value;
 use tonic::Status;
 

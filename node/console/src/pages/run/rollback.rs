@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorus_proto::v1::{self, PlannedStep, StepState};
-use quorus_spec::states;
+use quorus_views::states;
 
 use super::{Subject, definition::Definition};
 use crate::{

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Payload, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::{
     ansi,

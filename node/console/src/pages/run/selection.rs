@@ -2,7 +2,7 @@
 
 use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
-use quorus_spec::states::asks_people;
+use quorus_views::states::asks_people;
 use tonic::{Code, Status};
 
 use super::{

@@ -3,10 +3,8 @@
 use maud::{Markup, html};
 use quorus_engine::KindName;
 use quorus_proto::v1::{self, StepState, StepStatus};
-use quorus_spec::{
-    states::{Items, Settled},
-    text::{self, tree},
-};
+use quorus_text::{self as text, tree};
+use quorus_views::states::{Items, Settled};
 
 use super::{ansi, rollback::Rollbacks, to_step};
 use crate::{

@@ -3,10 +3,8 @@
 use maud::{Markup, html};
 use quorus_engine::{KindName, failed_step, message_of_child};
 use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
-use quorus_spec::{
-    states::{Items, asks_people},
-    text,
-};
+use quorus_text as text;
+use quorus_views::states::{Items, asks_people};
 
 use super::{
     ansi,
@@ -243,7 +241,7 @@ fn by(decision: &v1::Decision) -> Markup {
 #[cfg(test)]
 pub(super) mod tests {
     use quorus_proto::v1::CompensationState;
-    use quorus_spec::text::{Reason, RollbackLine};
+    use quorus_text::{Reason, RollbackLine};
 
     use super::{
         super::{

@@ -25,7 +25,7 @@ spec:
 ";
 
 pub(crate) fn definition(workflow: &str) -> Definition {
-    Definition::of(quorus_spec::load(workflow, "workflow.yaml").unwrap().workflow).unwrap()
+    Definition::of(quorus_language::load(workflow, "workflow.yaml").unwrap().workflow).unwrap()
 }
 
 /// A run of [`RELEASE`] that is held because `deploy` has failed.

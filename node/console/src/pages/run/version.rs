@@ -6,7 +6,7 @@
 
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
-use quorus_spec::{
+use quorus_views::{
     report::{millis, timestamp},
     states::Settled,
 };

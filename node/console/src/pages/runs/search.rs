@@ -7,7 +7,8 @@ use quorus_node_state::{
     store::RunCursor,
 };
 use quorus_proto::v1;
-use quorus_spec::{report::timestamp, text};
+use quorus_text as text;
+use quorus_views::report::timestamp;
 
 use crate::parts::moment;
 

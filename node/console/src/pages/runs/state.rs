@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorus_proto::v1::{self, RunStatus};
-use quorus_spec::text;
+use quorus_text as text;
 
 use crate::parts::{Tone, run_tone, run_words};
 

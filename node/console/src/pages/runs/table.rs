@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
 use quorus_engine::{KindName, failed_step};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepStatus};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::{search::Search, state::State, tree::Row};
 use crate::{

@@ -7,7 +7,7 @@ use prost_types::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_node_request::{labels, wire::to_proto};
 use quorus_proto::v1::{self, OverlapPolicy, ScheduleState};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 use super::schedule::{command, spec};
@@ -75,7 +75,7 @@ fn now() -> Timestamp {
 }
 
 fn is_day(text: &str) -> bool {
-    quorus_spec::calendar_day(text).is_some()
+    quorus_language::calendar_day(text).is_some()
 }
 
 fn overlap(range: &Params) -> Result<(OverlapPolicy, &'static str), Status> {
@@ -100,7 +100,7 @@ fn fixed(range: &Params, now: Timestamp) -> Result<Params, Status> {
 }
 
 fn duration(text: &str) -> Option<Duration> {
-    quorus_spec::parse_duration(text).ok()?.try_into().ok()
+    quorus_language::parse_duration(text).ok()?.try_into().ok()
 }
 
 /// The page that shows the times of the range in the parameters, and asks.

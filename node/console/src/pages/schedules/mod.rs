@@ -11,7 +11,7 @@ mod trigger;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Principal, Problem};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::Status;
 
 pub(crate) use self::outcomes::Outcomes;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Firing, FiringStatus, RunStatus};
-use quorus_spec::report::run_of_firing;
+use quorus_views::report::run_of_firing;
 
 use crate::{
     calls::Calls,

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Firing, Metadata, ScheduleState};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::{Denials, Outcomes, backfill, starts_as, state};
 use crate::{
@@ -87,7 +87,7 @@ fn about(params: &Params, state: &ScheduleState) -> Markup {
     let run = spec.run.clone().unwrap_or_default();
     let to_run = |id: &str| params.elsewhere().with("id", id).link("run");
     let started = params.elsewhere().with("filter", &format!("label.quorus.schedule={}", metadata(state).name)).link("runs");
-    let lasting = |duration: Option<&prost_types::Duration>| duration.map(quorus_spec::format_duration).unwrap_or_default();
+    let lasting = |duration: Option<&prost_types::Duration>| duration.map(quorus_language::format_duration).unwrap_or_default();
     let rows = vec![
         ("Description", plain(&metadata(state).description)),
         ("When", html! { code { (text::schedule_timing(&spec)) } }),

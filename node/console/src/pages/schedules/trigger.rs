@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Metadata, TriggerState};
-use quorus_spec::text;
+use quorus_text as text;
 
 use super::{starts_as, state};
 use crate::parts::{Tone, badge};

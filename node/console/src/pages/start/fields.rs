@@ -335,7 +335,7 @@ mod tests {
         let input = read(&fields, &Params::parse(typed)).unwrap().unwrap();
         let expected = json!({"service": "api", "replicas": 3, "dry_run": false, "hosts": ["a", "b"], "options": {"x": 1}, "region": 3});
         assert_eq!(input, expected);
-        assert!(quorus_spec::Schema::compile(&schema()).unwrap().violations(&input).is_empty());
+        assert!(quorus_language::Schema::compile(&schema()).unwrap().violations(&input).is_empty());
     }
 
     #[test]

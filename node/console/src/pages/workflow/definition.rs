@@ -17,7 +17,7 @@ use crate::{
 pub(super) const LINES_MAX: usize = 5_000;
 
 pub(super) fn yaml(version: &WorkflowVersion) -> String {
-    version.workflow.as_ref().map(quorus_spec::to_yaml).unwrap_or_default()
+    version.workflow.as_ref().map(quorus_language::to_yaml).unwrap_or_default()
 }
 
 /// The definition as a file.
@@ -49,7 +49,7 @@ pub(super) fn view(params: &Params, version: &WorkflowVersion) -> Markup {
     }
 }
 
-/// The lines of a text that `quorus_spec::to_yaml` has printed, with keys and expressions marked.
+/// The lines of a text that `quorus_language::to_yaml` has printed, with keys and expressions marked.
 pub(super) fn coloured(text: &str) -> impl Iterator<Item = Markup> {
     // The column of the key whose value is a block of lines, such as a script.
     let mut block = None;

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
 use quorus_engine::KindName;
 use quorus_proto::v1::{self, PlannedStep, Run, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_text as text;
 use tonic::{Request, Status, metadata::MetadataValue};
 
 use super::runs::{bar, scale, took_ms};
@@ -181,7 +181,7 @@ fn outcome(column: &Column<'_>, state: &StepState) -> (Tone, String) {
         StepStatus::Succeeded if failed_items(state) > 0 => {
             (Tone::Unsure, format!("{} failed", text::plural(failed_items(state) as usize, "item")))
         }
-        StepStatus::Succeeded if quorus_spec::text::tries(state) > 1 => (Tone::Retrying, format!("succeeded in attempt {}", state.attempt)),
+        StepStatus::Succeeded if quorus_text::tries(state) > 1 => (Tone::Retrying, format!("succeeded in attempt {}", state.attempt)),
         _ => (tone, words),
     }
 }

@@ -20,7 +20,8 @@ use axum::{
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, Metadata, WorkflowVersion};
-use quorus_spec::{report::Results, text};
+use quorus_text as text;
+use quorus_views::report::Results;
 use tonic::Status;
 
 pub(super) use self::versions::differences;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, ListApprovalsResponse, Run, RunStatus};
-use quorus_spec::report::{Outcome, is_whole_run};
+use quorus_views::report::{Outcome, is_whole_run};
 use tonic::Status;
 
 use crate::{

@@ -2,10 +2,8 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{Run, RunStatus};
-use quorus_spec::{
-    report::{Outcome, Results},
-    text,
-};
+use quorus_text as text;
+use quorus_views::report::{Outcome, Results};
 
 use super::runs::{self, describe, started_ms, took_ms};
 use crate::{

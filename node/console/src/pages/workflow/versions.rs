@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, WorkflowVersion};
-use quorus_spec::text;
+use quorus_text as text;
 use similar::{ChangeTag, TextDiff};
 
 use super::{

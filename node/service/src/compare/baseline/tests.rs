@@ -44,7 +44,7 @@ spec:
 static ETL_PLAN: LazyLock<Plan> = LazyLock::new(|| plan(ETL));
 
 fn plan(text: &str) -> Plan {
-    quorus_spec::check(&quorus_spec::load(text, "test.yaml").unwrap().workflow).0.unwrap()
+    quorus_language::check(&quorus_language::load(text, "test.yaml").unwrap().workflow).0.unwrap()
 }
 
 struct Random(u64);

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{CompensationState, StepStatus};
-use quorus_spec::{
-    states::{self, Items, Settled},
-    text,
-};
+use quorus_text as text;
+use quorus_views::states::{self, Items, Settled};
 
 use super::{
     axis::{Axis, merged},

@@ -43,7 +43,7 @@ impl Story {
     fn task(&mut self, step: &str, (queued, leased, ended): (i64, i64, i64), status: StepStatus) -> &mut Self {
         self.event(queued, EventType::StepQueued, step);
         self.event(leased, EventType::StepLeased, step);
-        self.event(ended, EventType::AttemptEnded, step).outcome = quorus_spec::text::step_status(status);
+        self.event(ended, EventType::AttemptEnded, step).outcome = quorus_text::step_status(status);
         self.ends(ended, step, status)
     }
 

@@ -5,10 +5,8 @@ use std::collections::HashMap;
 use prost_types::Timestamp;
 use quorus_engine::{KindName, OutcomeKind, StepId};
 use quorus_proto::v1::{CompensationState, EventType, HistoryEvent, Run, StepState, StepStatus};
-use quorus_spec::{
-    states::{self, Settled, scope_compensation},
-    text,
-};
+use quorus_text as text;
+use quorus_views::states::{self, Settled, scope_compensation};
 
 use crate::{
     chart::ms,

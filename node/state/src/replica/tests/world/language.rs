@@ -27,8 +27,8 @@ fn compiled() -> Vec<Arc<Plan>> {
 }
 
 fn plan(yaml: &str) -> Arc<Plan> {
-    let loaded = quorus_spec::load(yaml, "test.yaml").unwrap_or_else(|errors| panic!("{errors:#?}"));
-    let (plan, problems) = quorus_spec::check(&loaded.workflow);
+    let loaded = quorus_language::load(yaml, "test.yaml").unwrap_or_else(|errors| panic!("{errors:#?}"));
+    let (plan, problems) = quorus_language::check(&loaded.workflow);
     Arc::new(plan.unwrap_or_else(|| panic!("{problems:#?}")))
 }
 

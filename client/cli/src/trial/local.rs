@@ -1,0 +1,149 @@
+//! The node and the workers of `quorus try`, as child processes.
+//!
+//! Invariant: each child reads a pipe from this process, and cleans up and ends when that pipe closes. So nothing stays
+//! behind, however this process ends. The children are in process groups of their own, so Ctrl-C does not reach them.
+
+use std::{
+    ffi::OsStr,
+    fs::File,
+    io::{self, Read as _, Seek as _},
+    path::Path,
+    process::Stdio,
+};
+
+use quorus_secrets::is_secret_variable;
+use serde_json::Value;
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::{Child, Command},
+};
+
+use super::{Args, LOOK_EVERY, setup::Setup};
+use crate::{
+    base::{Failure, programs},
+    runs::files,
+};
+
+const NODE: &str = "quorusd";
+/// How many of the children's last log lines an error shows.
+const LOG_LINES_SHOWN: usize = 20;
+
+pub(super) struct Local {
+    /// The address of the node's API.
+    pub(super) endpoint: String,
+    /// The address of its web console.
+    pub(super) console: String,
+    /// The node, and then the workers.
+    children: Vec<Child>,
+    /// What the children write. The file has no name, so it is gone when they are.
+    log: File,
+}
+
+impl Local {
+    /// Starts the node, waits until it is ready, and starts the workers.
+    pub(super) async fn start(args: &Args, setup: &Setup) -> Result<Self, Failure> {
+        let log = tempfile::tempfile().map_err(|error| Failure::error(format!("can't make a temporary file: {error}")))?;
+        let mut local = Self { endpoint: String::new(), console: String::new(), children: Vec::new(), log };
+        let mut node = local.command(&programs::beside(NODE), args)?;
+        node.args(["dev", "--attached", "--port", &args.port.to_string(), "--http-port", &args.http_port.to_string()]);
+        node.args(["--", "--shards", "1", "--log-level", "warn"]);
+        // With these variables, the node would send traces to the user's collector.
+        node.env_remove("OTEL_EXPORTER_OTLP_ENDPOINT").env_remove("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
+        let mut node = node.args(&args.node_flags).stdout(Stdio::piped()).spawn().map_err(|error| not_started(&error))?;
+        let mut card = String::new();
+        if let Some(stdout) = node.stdout.take() {
+            BufReader::new(stdout).read_line(&mut card).await?;
+        }
+        local.children.push(node);
+        let card: Value = serde_json::from_str(&card).unwrap_or_default();
+        let (Some(grpc), Some(http)) = (card["nodes"][0]["grpc"].as_str(), card["nodes"][0]["http"].as_str()) else {
+            local.stop().await;
+            return Err(local.failure("the node did not start"));
+        };
+        (local.endpoint, local.console) = (format!("http://{grpc}"), format!("http://{http}/"));
+        let data = card["nodes"][0]["data"].as_str().ok_or_else(|| Failure::error("the node does not name its folder"))?;
+        // The node removes its temporary folder, and with it the files of the steps.
+        let storage = Path::new(data).with_file_name("files");
+        std::fs::create_dir(&storage).map_err(|error| Failure::error(format!("can't make {}: {error}", storage.display())))?;
+        let of_kinds = [("exec", &setup.workers), ("container", &setup.container_workers)];
+        for (number, (kind, (labels, queues))) in
+            (1..).zip(of_kinds.into_iter().flat_map(|(kind, workers)| workers.iter().map(move |worker| (kind, worker))))
+        {
+            let mut worker = local.command(&std::env::current_exe()?, args)?;
+            worker.args([
+                "worker",
+                kind,
+                "--attached",
+                &format!("--name=local-{number}"),
+                &format!("--concurrency={}", setup.slots.max(args.concurrency.into())),
+            ]);
+            if kind == "container" {
+                worker.args(["--allow-image=*", "--run-volumes", "--state"]).arg(storage.with_file_name(format!("worker-{number}")));
+                for (flag, path) in [("--engine", &args.engine), ("--profiles", &args.profiles)] {
+                    worker.args(path.iter().flat_map(|path| [OsStr::new(flag), path.as_os_str()]));
+                }
+            }
+            worker.args(queues.iter().map(|queue| format!("--queue={queue}")));
+            worker.args(labels.iter().map(|(name, value)| format!("--label={name}={value}")));
+            // Commands inherit these. So one that calls `quorus` reaches this node, and no context is read.
+            worker.env("QUORUS_ENDPOINTS", &local.endpoint).env("QUORUS_NAMESPACE", &setup.workflow.namespace);
+            worker.env(files::VARIABLE, &storage);
+            local.children.push(worker.spawn().map_err(|error| Failure::error(format!("can't start a worker: {error}")))?);
+        }
+        Ok(local)
+    }
+
+    fn command(&self, program: &Path, args: &Args) -> io::Result<Command> {
+        let mut command = Command::new(program);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(self.log.try_clone()?).process_group(0);
+        for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
+            command.env_remove(name);
+        }
+        command.envs(args.secrets_dir.iter().map(|folder| ("QUORUS_SECRETS_DIR", folder)));
+        Ok(command)
+    }
+
+    /// Waits until a child ends by itself.
+    pub(super) async fn lost(&mut self) -> Failure {
+        // `wait` would close the child's pipe.
+        loop {
+            match self.children.iter_mut().position(|child| !matches!(child.try_wait(), Ok(None))) {
+                Some(0) => return self.failure("the node has ended"),
+                Some(_) => return self.failure("a worker has ended"),
+                None => tokio::time::sleep(LOOK_EVERY).await,
+            }
+        }
+    }
+
+    /// Stops the workers with their commands, and then the node.
+    pub(super) async fn stop(&mut self) {
+        while let Some(mut child) = self.children.pop() {
+            drop(child.stdin.take());
+            // Waiting fails only for a process that is gone.
+            let _ = child.wait().await;
+        }
+    }
+
+    /// A failure with the end of what the children wrote.
+    fn failure(&mut self, what: &str) -> Failure {
+        let mut log = Vec::new();
+        // Without the log, the failure is only shorter.
+        let _ = self.log.rewind().and_then(|()| self.log.read_to_end(&mut log));
+        let log = String::from_utf8_lossy(&log);
+        let lines: Vec<&str> = log.lines().collect();
+        let last = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
+        Failure::error(if last.is_empty() { what.to_owned() } else { format!("{what}; the log ends with:\n{}", last.join("\n")) })
+    }
+}
+
+/// True for a variable that is meant for the user's own clusters, such as `QUORUS_JOIN`, `QUORUS_CONFIG` or `QUORUS_KEY`.
+fn is_setting(name: &OsStr) -> bool {
+    name.as_encoded_bytes().starts_with(b"QUORUS_") && !is_secret_variable(name)
+}
+
+fn not_started(error: &io::Error) -> Failure {
+    if error.kind() == io::ErrorKind::NotFound {
+        return programs::missing("the node", NODE);
+    }
+    Failure::error(format!("can't start `{NODE}`: {error}"))
+}

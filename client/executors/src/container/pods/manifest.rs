@@ -1,0 +1,360 @@
+//! The pod and the Secret of a job. Later layers win: the defaults, the template of the operator, the profiles of the step, and the job.
+//!
+//! With files or results, a pod has up to three containers that run one after the other: `fetch`, `step` and `store`. So the step needs no
+//! wrapper, and gets no credentials of the storage. After a failure of the step, `store` does not run. Then Kubernetes stops
+//! the sidecar `keep`, which stores the outputs before it ends.
+
+use std::str::FromStr;
+
+use serde_json::{Map, Value, json};
+
+use super::{
+    super::{
+        job::{FOLDER, Job, KEY_LABEL, RESULTS_FOLDER, TMP, TOKEN_LABEL},
+        profiles::Profile,
+        volumes::{RUN_LABEL, RunVolumes},
+    },
+    claims::CLAIM_ANNOTATION,
+};
+
+pub(super) const FETCH: &str = "fetch";
+pub(super) const STEP: &str = "step";
+pub(super) const STORE: &str = "store";
+pub(super) const KEEP: &str = "keep";
+/// The container of a template that has the settings of `fetch` and `store`.
+const FILES: &str = "files";
+
+/// The annotation with the name of the pod's Secret.
+pub(super) const SECRET_ANNOTATION: &str = "quorus/secret";
+/// The entry of the Secret that says which files to copy. No variable has such a name.
+const TRANSFER_KEY: &str = ".transfer";
+const TRANSFER_FOLDER: &str = "/run/quorus";
+const FILES_VOLUME: &str = "quorus-files";
+const TRANSFER_VOLUME: &str = "quorus-transfer";
+const RESULTS_VOLUME: &str = "quorus-results";
+const TMP_VOLUME: &str = "quorus-tmp";
+const RUN_VOLUME: &str = "quorus-run";
+/// The least limits of the containers that copy files: in thousandths of a core, and in bytes.
+const COPY_CPU: u64 = 500;
+const COPY_MEMORY: u64 = 256 << 20;
+/// What the sidecar `keep` requests.
+const KEEP_CPU: u64 = 10;
+const KEEP_MEMORY: u64 = 16 << 20;
+/// With these, Istio and Linkerd start their proxy before the init containers, which have no network otherwise.
+const PROXY_FIRST: [&str; 2] = ["sidecar.istio.io/nativeSidecar", "config.beta.linkerd.io/proxy-enable-native-sidecar"];
+
+/// A Pod with what the operator sets for all steps. Its container `step` has the settings of the step's container, and
+/// `files` has those of the containers that copy files.
+#[derive(Clone, Debug, Default)]
+pub struct PodTemplate {
+    pod: Map<String, Value>,
+    step: Value,
+    files: Value,
+}
+
+impl FromStr for PodTemplate {
+    type Err = String;
+
+    /// Reads YAML or JSON.
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::of(serde_saphyr::from_str(text).map_err(|error| error.to_string())?)
+    }
+}
+
+impl PodTemplate {
+    pub(in super::super) fn of(pod: Value) -> Result<Self, String> {
+        let Value::Object(mut pod) = pod else {
+            return Err("expected a Pod, with `spec`".to_owned());
+        };
+        if let Some(kind) = pod.get("kind").filter(|kind| **kind != "Pod") {
+            return Err(format!("`kind` is {kind}, expected Pod"));
+        }
+        if let Some(name) = pod.keys().find(|name| !["apiVersion", "kind", "metadata", "spec"].contains(&name.as_str())) {
+            return Err(format!("a Pod has no `{name}`; its settings are below `spec`"));
+        }
+        let mut template = Self::default();
+        match pod.get_mut("spec").and_then(Value::as_object_mut).and_then(|spec| spec.remove("containers")) {
+            None | Some(Value::Null) => {}
+            Some(Value::Array(containers)) => {
+                for container in containers {
+                    match container["name"].as_str() {
+                        Some(STEP) => template.step = container,
+                        Some(FILES) => template.files = container,
+                        _ => {
+                            let remedy = "write a sidecar into `initContainers`, with `restartPolicy: Always`";
+                            return Err(format!(
+                                "a container has the name {}, expected `{STEP}` or `{FILES}`; {remedy}",
+                                container["name"]
+                            ));
+                        }
+                    }
+                }
+            }
+            Some(_) => return Err("`spec.containers` must be a list".to_owned()),
+        }
+        if let Some(name) = ["image", "command", "args"].into_iter().find(|name| template.step.get(name).is_some()) {
+            return Err(format!("the container `{STEP}` has `{name}`, which each step chooses"));
+        }
+        Ok(Self { pod, ..template })
+    }
+
+    /// True if the containers that copy files have a volume of the operator.
+    pub(super) fn mounts_for_files(&self) -> bool {
+        self.files.get("volumeMounts").is_some()
+    }
+
+    /// True if the template has the image of the containers that copy files.
+    pub(super) fn has_files_image(&self) -> bool {
+        self.files.get("image").is_some()
+    }
+}
+
+/// What the pods of a worker have in common.
+#[derive(Debug, Default)]
+pub(super) struct Common {
+    pub(super) template: PodTemplate,
+    pub(super) files_image: Option<String>,
+    pub(super) files_secret: Option<String>,
+    pub(super) volumes: Option<RunVolumes>,
+    /// False for a Kubernetes that would take a sidecar for an init container, and wait for its end.
+    pub(super) has_sidecars: bool,
+}
+
+impl Common {
+    /// `secret` is the name that the pod's Secret will have.
+    pub(super) fn pod(&self, job: &Job, profiles: &[Profile], secret: &str, claim: &str) -> Value {
+        let has_store = !job.files.outputs.is_empty() || !job.results.is_empty();
+        let mut pod = json!({"spec": {
+            "automountServiceAccountToken": false,
+            "enableServiceLinks": false,
+            "securityContext": {"seccompProfile": {"type": "RuntimeDefault"}},
+        }});
+        if job.has_folder || has_store {
+            pod["metadata"] = json!({"annotations": Map::from_iter(PROXY_FIRST.map(|name| (name.to_owned(), json!("true"))))});
+        }
+        let (mut step, mut files) = (without_privileges(), without_privileges());
+        merge(&mut files, json!({"resources": copy_resources(job).filter(|_| self.template.files.get("resources").is_none())}));
+        for layer in std::iter::once(&self.template).chain(profiles.iter().filter_map(|profile| profile.pod.as_ref())) {
+            merge(&mut pod, Value::Object(layer.pod.clone()));
+            merge(&mut step, layer.step.clone());
+            merge(&mut files, layer.files.clone());
+        }
+        merge(&mut step, step_of(job, secret));
+        self.add_run_volume(job, &mut pod, &mut step);
+        let mut shared = Vec::new();
+        shared.extend(job.has_folder.then_some((FILES_VOLUME, FOLDER)));
+        shared.extend((!job.results.is_empty()).then_some((RESULTS_VOLUME, RESULTS_FOLDER)));
+        for path in job.result_paths().values().filter(|path| path.starts_with(TMP)) {
+            let has_it = |mount: &&Value| mount["mountPath"].as_str().is_some_and(|folder| path.starts_with(folder));
+            match step["volumeMounts"].as_array().into_iter().flatten().filter(has_it).collect::<Vec<_>>() {
+                mounts if mounts.is_empty() => shared.push((TMP_VOLUME, TMP)),
+                mounts => merge(&mut files, json!({"volumeMounts": mounts})),
+            }
+        }
+        for (name, path) in shared {
+            merge(&mut pod, json!({"spec": {"volumes": [{"name": name, "emptyDir": {}}]}}));
+            [&mut step, &mut files]
+                .into_iter()
+                .for_each(|container| merge(container, json!({"volumeMounts": [{"name": name, "mountPath": path}]})));
+        }
+        if job.has_folder || has_store {
+            let transfer = json!({"secretName": secret, "items": [{"key": TRANSFER_KEY, "path": "transfer.json"}]});
+            merge(&mut pod, json!({"spec": {"volumes": [{"name": TRANSFER_VOLUME, "secret": transfer}]}}));
+        }
+        let (fetch, store) = (job.has_folder.then(|| self.copier(FETCH, &files)), has_store.then(|| self.copier(STORE, &files)));
+        let keep = (self.has_sidecars && !job.files.outputs.is_empty()).then(|| self.keeper(&files));
+        let mut containers: Vec<Value> = fetch.into_iter().chain(keep).chain([step]).chain(store).collect();
+        let last = containers.pop();
+        let labels = json!({"app.kubernetes.io/managed-by": "quorus", KEY_LABEL: job.key, TOKEN_LABEL: job.token.to_string()});
+        let mut annotations = json!({SECRET_ANNOTATION: secret, CLAIM_ANNOTATION: claim, "kubectl.kubernetes.io/default-container": STEP});
+        merge(&mut annotations, json!(job.about));
+        let metadata = json!({"name": job.name, "labels": labels, "annotations": annotations});
+        let spec = json!({"restartPolicy": "Never", "initContainers": containers, "containers": [last]});
+        merge(&mut pod, json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
+        pod
+    }
+
+    fn add_run_volume(&self, job: &Job, pod: &mut Value, step: &mut Value) {
+        let Some((path, volumes)) = job.volume.as_ref().zip(self.volumes.as_ref()) else { return };
+        let labels = json!({RUN_LABEL: job.about.get(RUN_LABEL)});
+        // Steps that run side by side must be on the machine that has the volume.
+        let together = json!([{"labelSelector": {"matchLabels": labels}, "topologyKey": "kubernetes.io/hostname"}]);
+        let affinity = (!volumes.is_shared).then(|| json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": together}}));
+        let volume = json!({"name": RUN_VOLUME, "persistentVolumeClaim": {"claimName": job.volume_name()}});
+        merge(pod, json!({"metadata": {"labels": labels}, "spec": {"volumes": [volume], "affinity": affinity}}));
+        merge(step, json!({"volumeMounts": [{"name": RUN_VOLUME, "mountPath": path}]}));
+    }
+
+    /// The sidecar `keep`. It waits beside the step, so it requests next to nothing.
+    fn keeper(&self, settings: &Value) -> Value {
+        let mut container = self.copier(KEEP, settings);
+        container["restartPolicy"] = "Always".into();
+        let named = |resource: &str| ["requests", "limits"].iter().any(|part| container["resources"][part].get(resource).is_some());
+        let requests = amounts(named("cpu").then_some(KEEP_CPU), named("memory").then_some(KEEP_MEMORY));
+        merge(&mut container, json!({"resources": {"requests": requests}}));
+        container
+    }
+
+    /// A container that copies files.
+    fn copier(&self, name: &str, settings: &Value) -> Value {
+        let mut container = settings.clone();
+        let own = json!({
+            "name": name,
+            "image": self.files_image,
+            "command": ["quorus", "worker", "transfer", name, format!("{TRANSFER_FOLDER}/transfer.json")],
+            "envFrom": self.files_secret.as_ref().map(|secret| json!([{"secretRef": {"name": secret}}])),
+            "volumeMounts": [{"name": TRANSFER_VOLUME, "mountPath": TRANSFER_FOLDER}],
+        });
+        merge(&mut container, own);
+        container
+    }
+}
+
+/// What a job sets in the container `step`.
+fn step_of(job: &Job, secret: &str) -> Value {
+    let variable = |name: &String| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": name}}});
+    // Kubernetes would replace `$(NAME)` by a variable, and `$$` by `$`.
+    let words = |words: &[String]| words.iter().map(|word| word.replace('$', "$$")).collect::<Vec<_>>();
+    json!({
+        "name": STEP,
+        "image": job.image,
+        "command": words(&job.command),
+        "args": words(&job.args),
+        "workingDir": job.workdir,
+        "env": job.env.keys().map(variable).collect::<Vec<_>>(),
+        "resources": {"requests": requests(job), "limits": amounts(job.cpu, job.memory)},
+    })
+}
+
+fn amounts(cpu: Option<u64>, memory: Option<u64>) -> Map<String, Value> {
+    let cpu = cpu.map(|millis| ("cpu".to_owned(), json!(format!("{millis}m"))));
+    cpu.into_iter().chain(memory.map(|bytes| ("memory".to_owned(), json!(bytes.to_string())))).collect()
+}
+
+fn requests(job: &Job) -> Map<String, Value> {
+    amounts(job.cpu_request.or(job.cpu), job.memory_request.or(job.memory))
+}
+
+/// A quota may demand that each container names its resources. The copies never run beside the step, so with its requests
+/// the pod needs no more room.
+fn copy_resources(job: &Job) -> Option<Value> {
+    let limits = amounts(job.cpu.map(|cpu| cpu.max(COPY_CPU)), job.memory.map(|memory| memory.max(COPY_MEMORY)));
+    Some(requests(job)).filter(|requests| !requests.is_empty()).map(|requests| json!({"requests": requests, "limits": limits}))
+}
+
+/// The claim for the volume of a job's run.
+pub(super) fn volume(job: &Job, volumes: &RunVolumes) -> Value {
+    let labels = json!({"app.kubernetes.io/managed-by": "quorus", RUN_LABEL: job.about.get(RUN_LABEL)});
+    let mode = if volumes.is_shared { "ReadWriteMany" } else { "ReadWriteOnce" };
+    let spec =
+        json!({"accessModes": [mode], "storageClassName": volumes.class, "resources": {"requests": {"storage": volumes.size.to_string()}}});
+    let metadata = json!({"name": job.volume_name(), "labels": labels, "annotations": job.about_run()});
+    json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
+}
+
+/// The Secret with the environment of a job. Kubernetes deletes it with the pod of this uid.
+pub(super) fn secret(job: &Job, name: &str, uid: &str, transfer: Option<String>) -> Value {
+    let mut data = job.env.clone();
+    data.extend(transfer.map(|transfer| (TRANSFER_KEY.to_owned(), transfer)));
+    let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": job.name, "uid": uid});
+    let metadata = json!({"name": name, "labels": {"app.kubernetes.io/managed-by": "quorus"}, "ownerReferences": [owner]});
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "immutable": true, "stringData": data})
+}
+
+fn without_privileges() -> Value {
+    json!({"securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}})
+}
+
+/// Mappings are merged, and null changes nothing. Lists are joined, but an entry replaces one with the same name and mount path.
+fn merge(base: &mut Value, over: Value) {
+    match (base, over) {
+        (_, Value::Null) => {}
+        (Value::Object(base), Value::Object(over)) => {
+            for (name, value) in over.into_iter().filter(|(_, value)| !value.is_null()) {
+                merge(base.entry(name).or_insert(Value::Null), value);
+            }
+        }
+        (Value::Array(base), Value::Array(over)) => {
+            let is_replaced = |old: &Value| {
+                over.iter().any(|new| new["name"].is_string() && new["name"] == old["name"] && new["mountPath"] == old["mountPath"])
+            };
+            base.retain(|old| !is_replaced(old));
+            base.extend(over);
+        }
+        (base, over) => *base = over,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::container::job::tests::job;
+
+    fn pod(template: &str, with: Value) -> Value {
+        let common = Common {
+            template: template.parse().unwrap(),
+            files_image: Some("quorus".to_owned()),
+            files_secret: Some("s3".to_owned()),
+            volumes: None,
+            has_sidecars: true,
+        };
+        common.pod(&job(with).unwrap(), &[], "own", "50/a")
+    }
+
+    #[test]
+    fn a_pod_has_no_privileges_and_no_values_of_variables() {
+        let pod = pod("spec: {}", json!({"image": "debian", "command": "echo $(date) $$", "env": {"A": "s3cret"}, "cpu": 2}));
+        assert!(!pod.to_string().contains("s3cret"));
+        assert_eq!(pod["spec"]["automountServiceAccountToken"], false);
+        let step = &pod["spec"]["containers"][0];
+        assert_eq!(step["securityContext"], json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}));
+        assert_eq!(step["command"], json!(["sh", "-c", "echo $$(date) $$$$"]));
+        assert_eq!(step["resources"]["limits"], json!({"cpu": "2000m", "memory": "1073741824"}));
+    }
+
+    #[test]
+    fn the_step_of_a_pod_runs_between_its_copies_and_without_their_credentials() {
+        let template = "spec: {initContainers: [{name: proxy}], containers: [{name: step, volumeMounts: [{name: cache}]}]}";
+        let pod = pod(template, json!({"image": "debian", "files": {"out": ["a"]}}));
+        let first = pod["spec"]["initContainers"].as_array().unwrap();
+        assert_eq!(first.iter().map(|container| container["name"].as_str().unwrap()).collect::<Vec<_>>(), ["proxy", FETCH, KEEP, STEP]);
+        assert_eq!(first[3]["volumeMounts"], json!([{"name": "cache"}, {"name": FILES_VOLUME, "mountPath": FOLDER}]));
+        assert!(first[3].get("envFrom").is_none());
+        assert_eq!(pod["spec"]["containers"][0]["envFrom"], json!([{"secretRef": {"name": "s3"}}]));
+    }
+
+    #[test]
+    fn a_wrong_template_for_pods_is_explained() {
+        for (template, expected) in [
+            ("kind: Job", "expected Pod"),
+            ("nodeSelector: {a: b}", "below `spec`"),
+            ("spec: {containers: [{name: main}]}", "expected `step` or `files`"),
+            ("spec: {containers: [{name: step, image: a}]}", "which each step chooses"),
+        ] {
+            let error = template.parse::<PodTemplate>().unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_copies_of_a_pod_fit_a_quota_and_have_the_network_of_a_mesh() {
+        let with = json!({"image": "debian", "results": {"a": {"path": "/tmp/a"}}, "cpu": {"request": 0.1, "limit": 2}, "memory": "64MiB"});
+        let pod = pod("spec: {containers: [{name: step, volumeMounts: [{name: own, mountPath: /tmp}]}]}", with);
+        let (step, store) = (&pod["spec"]["initContainers"][0], &pod["spec"]["containers"][0]);
+        let requests = json!({"cpu": "100m", "memory": "67108864"});
+        assert_eq!(step["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "67108864"}}));
+        assert_eq!(store["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "268435456"}}));
+        assert_eq!(store["volumeMounts"][0], json!({"name": "own", "mountPath": "/tmp"}));
+        assert_eq!(pod["metadata"]["annotations"]["sidecar.istio.io/nativeSidecar"], "true");
+    }
+
+    #[test]
+    fn results_are_read_from_the_volumes_that_they_were_written_to() {
+        let with = json!({"image": "debian", "results": {"a": {"path": "/tmp/a"}, "b": {"path": "/tmp/b"}, "c": {"path": "/tmp/w/c"}}});
+        let pod =
+            pod("spec: {containers: [{name: step, volumeMounts: [{name: w, mountPath: /tmp/w}, {name: x, mountPath: /tmp/x}]}]}", with);
+        let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array().unwrap();
+        let names: Vec<_> = mounts.iter().map(|mount| mount["name"].as_str().unwrap()).collect();
+        assert_eq!(names, ["w", RESULTS_VOLUME, TMP_VOLUME, TRANSFER_VOLUME]);
+    }
+}

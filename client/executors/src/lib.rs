@@ -1,0 +1,23 @@
+//! Ready-made functions for workers.
+//!
+//! - [`exec`](mod@exec) runs commands, for `quorus worker exec`.
+//! - [`container`] runs commands in containers and pods, for `quorus worker container` and `quorus worker pod`.
+//! - [`replay`](mod@replay) waits as long as a recorded program ran, for `quorus worker replay`.
+//! - [`files`] pass between steps through a folder or an S3 storage.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod capture;
+mod checkpoint;
+pub mod container;
+pub mod exec;
+pub mod files;
+mod output;
+mod process;
+pub mod replay;
+mod results;
+mod scratch;
+mod usage;
+
+pub use exec::{Exec, exec};
+pub use replay::replay;

@@ -1,0 +1,4 @@
+//! Tests of the importers through their public functions.
+
+mod argo;
+mod wfformat;

@@ -1,3 +1,0 @@
-//! Messages of the API as JSON, in the same form as nodes write them.
-
-pub(crate) use quorus_spec::render::{POOL, value};

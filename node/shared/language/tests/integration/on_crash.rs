@@ -1,0 +1,60 @@
+//! Tests which steps get `on_crash: fail`, and the warnings about steps that can be executed twice.
+
+use quorus_language::{Library, Loaded, needed_format};
+
+fn load(spec: &str) -> Loaded {
+    let text = format!("{{api_version: quorus/v1, kind: Workflow, metadata: {{name: x}}, spec: {{{spec}}}}}");
+    Library::default().warning_of_repeats().load(&text, "x.yaml").unwrap_or_else(|found| panic!("{spec}: {found:?}"))
+}
+
+/// The steps with `on_crash: fail`, and the format that the workflow needs.
+fn once(spec: &str) -> (String, u32) {
+    let loaded = load(spec);
+    let steps = loaded.plan.steps.iter().filter(|step| step.kind.task().is_some_and(|task| task.fail_on_crash));
+    let mut ids: Vec<_> = steps.map(|step| step.id.to_string()).collect();
+    ids.sort();
+    (ids.join(" "), needed_format(&loaded.workflow).unwrap().format)
+}
+
+#[test]
+fn steps_compensations_and_templates_get_it() {
+    assert_eq!(once("steps: [{id: a, task: {type: t}, compensate: {task: {type: t, on_crash: fail}}}]"), ("a:compensate".into(), 6));
+    let steps = "steps: [{id: a, task: {type: t}, compensate: {task: {type: t}}}, {id: b, task: {type: t, on_crash: retry}}, \
+                 {id: c, task: {type: t}, read_only: true}, {id: d, http: {url: 'https://example.com'}}]";
+    assert_eq!(once(&format!("defaults: {{on_crash: fail}}, {steps}")), ("a a:compensate d".into(), 6));
+    assert_eq!(once(&format!("defaults: {{task: {{on_crash: fail}}}}, {steps}")).0, "a a:compensate c");
+    let used = format!("templates: {{t: {{{steps}}}}}, steps: [{{id: u, use: {{name: t, defaults: {{on_crash: fail}}}}}}]");
+    assert_eq!(once(&used).0, "u-a u-a:compensate u-d");
+}
+
+#[test]
+fn shipped_templates_have_it_and_need_only_format_5() {
+    let spec = "steps: [{id: a, use: quorus/sqlite, with: {database: d, sql: s}}, {id: b, use: quorus/postgres-execute, with: {sql: s}}, \
+                {id: c, use: quorus/terraform, with: {folder: f, approvers: [r]}}]";
+    assert_eq!(once(spec), ("a-sqlite3 b-psql c-apply".into(), 5));
+    assert!(load(spec).warnings.is_empty());
+}
+
+#[test]
+fn steps_that_only_seem_to_run_once_get_a_warning() {
+    for (fields, count) in [
+        ("task: {type: t}", 0),
+        ("task: {type: t}, ONE", 1),
+        ("task: {type: t}, ONE, read_only: true", 0),
+        ("task: {type: t, on_crash: fail}, ONE", 0),
+        ("task: {type: t, on_crash: retry}, ONE", 0),
+        ("task: {type: t}, compensate: {task: {type: t}, ONE}", 1),
+        ("http: {URL}, ONE", 0),
+        ("http: {URL, body: b}, ONE", 1),
+        ("http: {URL, body: b, on_crash: fail}", 1),
+        ("http: {URL, body: b, on_crash: fail}, ONE", 0),
+        ("group: {steps: [{id: b, task: {type: t, on_crash: fail}}]}, retry: {max_attempts: 2}", 1),
+        ("group: {steps: [{id: b, task: {type: t, on_crash: fail}, compensate: {task: {type: t}}}]}, retry: {max_attempts: 2}", 0),
+    ] {
+        let fields = fields.replace("ONE", "retry: {max_attempts: 1}").replace("URL", "url: 'https://example.com'");
+        let warnings = load(&format!("steps: [{{id: a, {fields}}}]")).warnings;
+        assert_eq!(warnings.iter().filter(|warning| warning.code == "may-repeat").count(), count, "{fields}");
+    }
+    let inherited = load("defaults: {retry: {max_attempts: 1}}, steps: [{id: a, task: {type: t}}, {id: b, task: {type: t}}]");
+    assert_eq!(inherited.warnings.len(), 1, "a default is reported once");
+}

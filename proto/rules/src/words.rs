@@ -1,0 +1,11 @@
+//! Parts of messages for people.
+
+/// Cuts a text to `max` characters, with an ellipsis at the end.
+pub fn cut(text: &str, max: usize) -> String {
+    if text.chars().count() <= max { text.to_owned() } else { text.chars().take(max.saturating_sub(1)).chain(['…']).collect() }
+}
+
+/// A number with a noun, for example `1 step` or `2 steps`.
+pub fn plural(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
