@@ -208,7 +208,8 @@ fn a_terminated_run_reports_an_unknown_result_only_if_its_child_has_a_task_that_
         let plan = planned(&of(vec![step("it", child("below", ""))]));
         let Ok(behind) = approvals_behind(&plan, &BTreeMap::new(), |_, _| Ok::<_, Infallible>(FoundDefinition::Plan(below.clone())));
         let info = crate::RunInfo { parent: Some(crate::Parent::default()), ..Default::default() };
-        let mut world = World { behind, format, ..World::new(plan, info) };
+        let mut world = World::new(plan, info);
+        (world.behind, world.format) = (behind, format);
         world.start();
         world.act(&Command::Terminate { principal: person(&[]), reason: String::new() }).unwrap();
         assert_eq!(world.run.head().unknown_result, reported);
