@@ -69,8 +69,8 @@ services:
     <<: *container
     command: quorus worker exec --concurrency 4
     restart: unless-stopped
-    # Running commands have 30 s to end. Then the worker gives their tasks back.
-    stop_grace_period: 1m
+    # Running commands have 30 s to end. Then the worker stops them, with a `cancel_grace` of up to 5m, and gives their tasks back.
+    stop_grace_period: 6m
     depends_on:
       node-1: {condition: service_healthy}
       node-2: {condition: service_healthy}

@@ -71,9 +71,11 @@ workerDefaults:
   args: []
   # A Secret whose entry `key` is the key of these workers. Default: the key that all workers of the chart share.
   keySecret: ""
-  terminationGracePeriodSeconds: 60
+  # The most time that a stopped worker gets. Default: 50 more than `stopSeconds` for the kind `exec`, else 60.
+  # terminationGracePeriodSeconds: 360
   # The last part of that time, in which unfinished commands are stopped and given back. It should cover their `cancel_grace`.
-  stopSeconds: 10
+  # Default: 310, enough for the Terraform template; but 10 if you set `terminationGracePeriodSeconds`.
+  # stopSeconds: 310
   # For the kind `pod`.
   pods:
     # Must not be that of the release: whoever creates pods can read the Secrets of their namespace.

@@ -3,6 +3,8 @@
 {{- $name := printf "%s-%s" (include "quorus.name" $) $component }}
 {{- $labels := include "quorus.labels" (list $ $component) }}
 {{- $makesPods := eq $workers.kind "pod" }}
+{{- $stop := int ($workers.stopSeconds | default (ternary 310 10 (empty $workers.terminationGracePeriodSeconds))) }}
+{{- $grace := int ($workers.terminationGracePeriodSeconds | default (ternary (add 50 $stop) 60 (eq $workers.kind "exec"))) }}
 {{- $pods := $workers.pods }}
 {{- /* An upgrade with `--reuse-values` has the defaults of the earlier chart. */}}
 {{- $_ := set $pods "runVolumes" (merge ($pods.runVolumes | default dict) (dict "size" "10Gi" "keep" "24h")) }}
@@ -106,7 +108,7 @@ spec:
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: {{ $makesPods }}
-      terminationGracePeriodSeconds: {{ int $workers.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ $grace }}
       {{- include "quorus.pod" (list $ $workers) | nindent 6 }}
       containers:
         - name: worker
@@ -158,7 +160,7 @@ spec:
             {{- end }}
             {{- end }}
             {{- else }}
-            - --shutdown-grace={{ max 1 (sub (int $workers.terminationGracePeriodSeconds) (int ($workers.stopSeconds | default 10))) }}s
+            - --shutdown-grace={{ max 1 (sub $grace $stop) }}s
             {{- end }}
             {{- range $workers.args }}
             - {{ . | quote }}
