@@ -6,6 +6,7 @@
 #
 # KUBECTL                 the kubectl for the image; by default that of conda-forge
 # DEBFULLNAME, DEBEMAIL   the maintainer of the .deb
+# PORTABLE                0 also packs programs that need newer libraries than RHEL 9 has
 # SOURCE_DATE_EPOCH       the time of the packed files; by default that of the last commit
 set -euo pipefail
 umask 022
@@ -136,6 +137,8 @@ if [[ ${1:-} == --prepare ]]; then forms=("${@:2}"); else
     programs=$1 out=$2 forms=("${@:3}")
     [[ -x $programs/quorusd && -x $programs/quorus && -x $programs/quorus-kube ]] ||
         fail "$programs must have the programs quorusd, quorus and quorus-kube; \`make dist\` builds them"
+    "$deploy/portable.sh" "$programs"/{quorusd,quorus,quorus-kube} || [[ ${PORTABLE:-} == 0 ]] ||
+        fail "build the programs with \`make dist\` on Debian 12, or set PORTABLE=0 to pack them for newer systems only"
 fi
 ((${#forms[@]})) || forms=(archive deb wheel image chart)
 for form in "${forms[@]}"; do prepare "$form"; done

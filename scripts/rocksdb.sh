@@ -15,8 +15,9 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 files_per_unit=43
-optimised=-O2
-level=("$optimised")
+# Another revision gives another folder, so that no package gets a library that was built in an earlier way.
+optimised=(-O2 -DQUORUS_REVISION=2)
+level=("${optimised[@]}")
 counts=
 case ${1:-} in
 # With -Og, GCC refuses to inline what xxHash demands.
@@ -34,7 +35,7 @@ flags=(-fPIE -ffunction-sections -fdata-sections -include cstdint -w -DNPERF_CON
     -DNDEBUG -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DLZ4=1 -DZSTD=1 -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX)
 case $(uname -s) in
 Linux) flags+=(-DOS_LINUX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT) ;;
-Darwin) flags+=(-DOS_MACOSX) ;;
+Darwin) flags+=(-DOS_MACOSX -DHAVE_FULLFSYNC) ;;
 *)
     echo "rocksdb: this script knows Linux and macOS only" >&2
     exit 1
@@ -56,7 +57,7 @@ folder_for() { # folder_for LEVEL...
 folder=$(folder_for "${level[@]}")
 # An existing debug library comes first, because cargo would build everything again for another one.
 fitting=("$folder")
-if [[ -z $counts ]]; then fitting+=("$(folder_for "$optimised")"); fi
+if [[ -z $counts ]]; then fitting+=("$(folder_for "${optimised[@]}")"); fi
 for built in "${fitting[@]}"; do
     if [[ -f $built/librocksdb.a ]]; then
         echo "$built"
@@ -79,7 +80,7 @@ fi
 # Units that an interrupted call has compiled are kept.
 work=$folder/build
 mkdir -p "$work"
-rm -f "$work"/*.cc
+rm -f "$work"/*.cc "$work/failed"
 
 unit=0
 count=0
@@ -98,26 +99,34 @@ echo "rocksdb: compiling the database once, $units units with $jobs processors" 
 started=$SECONDS
 compile() { # compile SOURCE: one unit, then how far all of them are
     # Counts only fit a source with the same path, so it is relative.
-    (cd "$work" && "$compiler" "${flags[@]}" -c "${1##*/}" -o "${1##*/}.part")
-    mv "$1.part" "${1%.cc}.o"
+    (cd "$work" && "$compiler" "${flags[@]}" -c "${1##*/}" -o "${1##*/}.part") || return
+    mv "$1.part" "${1%.cc}.o" || return
     local finished=("$work"/*.o)
     echo "rocksdb: ${#finished[@]} of $units after $((SECONDS - started)) s" >&2
 }
-failed=
+pids=()
 for source in "$work"/*.cc; do
     if [[ -f ${source%.cc}.o ]]; then continue; fi
-    while (($(jobs -rp | wc -l) >= jobs)); do wait -n || failed=yes; done
-    if [[ -n $failed ]]; then break; fi
-    compile "$source" &
+    # The bash of macOS has no `wait -n`.
+    while (($(jobs -rp | wc -l) >= jobs)); do sleep 0.2; done
+    if [[ -f $work/failed ]]; then break; fi
+    { compile "$source" || touch "$work/failed"; } &
+    pids+=($!)
 done
-while [[ -n $(jobs -p) ]]; do wait -n || failed=yes; done
-if [[ -n $failed ]]; then
+for pid in ${pids[@]+"${pids[@]}"}; do wait "$pid"; done
+if [[ -f $work/failed ]]; then
     echo "rocksdb: the compiler failed; its message is above" >&2
     exit 1
 fi
 # Cargo links only this library, so it includes the code that writes the counts.
 if [[ ${1:-} == count ]]; then (cd "$work" && ar x "$("$compiler" -print-file-name=libgcov.a)"); fi
 ar crs "$work/librocksdb.a" "$work"/*.o
+# GCC 12 gave condition_variable::wait a new version, which RHEL 9 lacks. The old one differs only for pthread_cancel,
+# which nothing here calls.
+symbol=_ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE
+if objdump -T "$("$compiler" -print-file-name=libstdc++.so.6)" 2>/dev/null | grep "(GLIBCXX_3.4.11) *$symbol" >/dev/null; then
+    objcopy --redefine-sym "$symbol=$symbol@GLIBCXX_3.4.11" "$work/librocksdb.a"
+fi
 mv "$work/librocksdb.a" "$folder/librocksdb.a"
 rm -rf "$work"
 echo "$folder"

@@ -103,3 +103,13 @@ def test_packing_refuses_a_folder_without_programs_and_keeps_the_old_files(tmp_p
     said = run("bash", "-c", '! "$@" 2>&1', "bash", ROOT / "deploy/pack.sh", tmp_path, tmp_path, "archive")
     assert "must have the programs quorusd, quorus and quorus-kube" in said
     assert (tmp_path / "quorus-old.tar.gz").exists()
+
+
+def test_packing_refuses_a_program_that_rhel_9_cannot_start(tmp_path):
+    source = tmp_path / "new.c"
+    source.write_text("#include <stdlib.h>\nint main(void) { return arc4random(); }\n")
+    for program in PROGRAMS:
+        run("gcc", source, "-o", tmp_path / program)
+    said = run("bash", "-c", '! PORTABLE= "$@" 2>&1', "bash", ROOT / "deploy/pack.sh", tmp_path, tmp_path, "archive")
+    assert "quorusd needs GLIBC_2.36, beyond the C and C++ libraries of RHEL 9\n  arc4random" in said
+    assert "set PORTABLE=0" in said
