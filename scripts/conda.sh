@@ -15,8 +15,15 @@ if [[ ! -x $folder/bin/$program ]]; then
         echo "$name: micromamba is not installed, and $program comes through it" >&2
         exit 1
     fi
+    echo "$name: installing $package from conda-forge, once" >&2
     # An interrupted installation may have left a part.
     rm -rf "$folder"
-    timeout 300 micromamba create --yes --quiet --prefix "$folder" --override-channels --channel conda-forge "$package" >&2
+    # With --quiet, micromamba would hide its errors, too.
+    if ! log=$(timeout 300 micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "$package" 2>&1); then
+        tail -n 15 <<<"$log" >&2
+        echo "$name: micromamba could not install $package" >&2
+        rm -rf "$folder"
+        exit 1
+    fi
 fi
 echo "$folder/bin"

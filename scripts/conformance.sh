@@ -15,7 +15,8 @@ export PYTHONDONTWRITEBYTECODE=1
 
 install() {
     [[ ! -f $tools/installed ]] || return 0
-    python3 -m venv "$tools"
+    PATH=$("$(dirname "${BASH_SOURCE[0]}")/runtime.sh" python)
+    python3 -m venv --clear "$tools"
     timeout 300 "$tools/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: "pytest==$pytest"
     touch "$tools/installed"
 }

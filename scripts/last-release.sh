@@ -56,13 +56,14 @@ without_python_test() { # without_python_test TEST REASON
 }
 
 suite_python() {
-    todays scripts/python.sh client/python/{src,pyproject.toml,requirements-dev.txt}
+    todays scripts/{python,runtime,conda}.sh client/python/{src,pyproject.toml,requirements-dev.txt}
     without_python_test test_package.py::test_the_version_is_that_of_the_programs "it expects the number of the release"
     without_python_test test_package.py::test_the_descriptors_are_those_of_the_api "it expects a copy of the release's API"
     "$old/scripts/python.sh" test
 }
 
 suite_typescript() {
+    PATH=$(scripts/runtime.sh node)
     scripts/typescript.sh install
     todays client/typescript/{src,dist,package.json}
     # Node.js 20 has no option to skip a test. This one reads its number from Cargo.toml.

@@ -9,10 +9,8 @@ folder=$HOME/.cache/quorus/mcp
 if ! grep -qsx "$version" "$folder/installed"; then
     # An interrupted installation may have left a part.
     rm -rf "$folder"
-    if ! python3 -m venv "$folder"; then
-        echo "mcp: needs Python 3.10 or later with its module venv: apt-get install python3-venv" >&2
-        exit 1
-    fi
+    PATH=$("$(dirname "${BASH_SOURCE[0]}")/runtime.sh" python)
+    python3 -m venv "$folder"
     timeout 300 "$folder/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: "mcp==$version"
     echo "$version" >"$folder/installed"
 fi

@@ -33,12 +33,14 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     nats) { has_nats && has python3; } || echo "apt-get install nats-server python3" ;;
-    oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
+    node) scripts/runtime.sh node >/dev/null || echo "install Node.js 20.19 or later with npm, or micromamba" ;;
+    oidc) { [[ -d $npm/oidc/node_modules/oidc-provider ]] && scripts/runtime.sh node &>/dev/null; } || echo "scripts/oidc.sh" ;;
     opa) has opa || echo "scripts/opa.sh" ;;
     opentofu) has tofu || echo "scripts/conda.sh opentofu tofu opentofu" ;;
     podman) { [[ $EUID -eq 0 ]] && has podman runc busybox; } || echo "apt-get install podman runc busybox-static, and run as root" ;;
     postgres) has_postgres || echo "apt-get install postgresql" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
+    python) scripts/runtime.sh python >/dev/null || echo "install Python 3.11 or later with venv (apt-get install python3-venv), or micromamba" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
     smtp) has_smtp || echo "apt-get install python3-aiosmtpd" ;;
     sqlite) has sqlite3 || echo "apt-get install sqlite3" ;;
@@ -65,7 +67,6 @@ install() {
     has_smtp || packages+=(python3-aiosmtpd)
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
-    has node npm || packages+=(nodejs npm)
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     if ((${#packages[@]})); then
         echo "needs: installing ${packages[*]}"
@@ -73,6 +74,8 @@ install() {
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
     fi
     scripts/nextest.sh >/dev/null
+    has actionlint || scripts/conda.sh actionlint actionlint actionlint >/dev/null
+    scripts/deny.sh --version >/dev/null
     scripts/oidc.sh
     scripts/axe.sh
     scripts/mcp.sh

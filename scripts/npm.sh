@@ -15,8 +15,7 @@ fail() {
     exit 1
 }
 
-command -v node >/dev/null || fail "node is not installed, and $package needs it"
-command -v npm >/dev/null || fail "npm is not installed, and $package comes through it"
+PATH=$("$(dirname "${BASH_SOURCE[0]}")/runtime.sh" node)
 if ! grep -qs "\"version\": *\"$version\"" "$folder/node_modules/$package/package.json"; then
     timeout 60 npm view "$package@$version" version >/dev/null 2>&1 || fail "the npm registry does not answer for $package@$version"
     mkdir -p "$folder"

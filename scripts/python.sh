@@ -23,10 +23,8 @@ install() {
     exec 9>"$folder.lock"
     ! command -v flock >/dev/null || flock 9
     [[ ! -f $folder/installed ]] || return 0
-    if ! python3 -m venv --clear "$folder"; then
-        echo "python: needs Python 3.11 or later with its module venv: apt-get install python3-venv" >&2
-        exit 1
-    fi
+    PATH=$("$root/scripts/runtime.sh" python)
+    python3 -m venv --clear "$folder"
     local options=(--quiet --disable-pip-version-check --only-binary :all: --requirement "$library/requirements-dev.txt")
     # The tests install the library with these wheels, without a network.
     timeout 600 "$folder/bin/pip" download "${options[@]}" --dest "$folder/wheels"

@@ -4,10 +4,12 @@
 #
 # Needed: the Rust toolchain, a C++ compiler and libclang (for RocksDB and its bindings). Not
 # needed: protoc. On Debian and related systems the script installs missing packages if this user
-# may do so. Otherwise it prints their names.
+# may do so. Otherwise it prints their names. With --tests, it does the same for programs that many tests call.
 set -euo pipefail
 
 rust_wanted=1.95
+mode=${1:-}
+system=$(uname -s)
 missing=()
 packages=()
 
@@ -22,6 +24,8 @@ need() { # need WHAT PACKAGE TEST...: remembers what the test does not find
 
 # libclang-cpp, which other packages install, does not count, because bindgen can't use it.
 libclang_found() {
+    # Xcode and its command line tools both have it. Without them, gcc and make are only stubs.
+    if [[ $system == Darwin ]] && xcode-select --print-path; then return; fi
     compgen -G '/usr/lib/llvm-*/lib/libclang[.-][s0-9]*' || compgen -G '/usr/lib/*/libclang[.-][s0-9]*' ||
         compgen -G '/usr/lib*/libclang[.-][s0-9]*' || [[ -n ${LIBCLANG_PATH:-} ]]
 }
@@ -33,6 +37,10 @@ check_system() {
     need 'a C++ compiler (g++)' g++ command -v g++
     need 'make' make command -v make
     need 'libclang, with its headers' libclang-dev libclang_found
+    if [[ $mode == --tests ]]; then
+        need 'ps and kill' procps command -v ps
+        need 'git' git command -v git
+    fi
 }
 
 check_rust() {
@@ -74,7 +82,16 @@ install_missing() {
     "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}"
 }
 
+if [[ $mode == --tests && $system != Linux ]]; then
+    echo "setup: the tests need Linux. Use the dev container; see CONTRIBUTING.md." >&2
+    exit 1
+fi
 check_rust
+# Without it, scripts/runtime.sh tries conda-forge, or tests are skipped.
+if [[ $mode == --tests ]] && ! python3 -c 'import ensurepip' 2>/dev/null; then
+    packages=(python3-venv)
+    install_missing || true
+fi
 check_system
 if ((${#missing[@]})) && install_missing; then
     check_system
@@ -84,6 +101,7 @@ if ((${#missing[@]})); then
         echo "setup: still missing:"
         printf '  - %s\n' "${missing[@]}"
         echo "On Debian or Ubuntu: sudo apt-get install ${packages[*]}"
+        [[ $system != Darwin ]] || echo "On macOS: xcode-select --install"
         echo "Elsewhere: the packages with the same content, then run this again."
     } >&2
     exit 1

@@ -8,8 +8,8 @@
 # With names, only the tests of the workspace run whose names contain one of them. The name of a suite
 # selects that suite, and SUITE:NAME its tests whose names contain NAME.
 #
-# A test is skipped if this machine lacks what it needs (scripts/needs.sh). With QUORUS_SKIP_NOTHING=1,
-# that is a failure.
+# A test is skipped if this machine lacks what it needs (scripts/needs.sh). The script says so at its start
+# and at its end. With QUORUS_SKIP_NOTHING=1, that is a failure.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -38,34 +38,63 @@ for name in "$@"; do
 done
 [[ -n $quick || $# -gt 0 ]] || suites=(python typescript go conformance)
 
+scripts/setup.sh --tests
+
 notes=()
-libraries=(python typescript go)
-if [[ ${suites[*]:-} =~ (^| )(go|conformance) ]]; then
-    remedy=$(scripts/needs.sh remedy go)
-    if [[ -n $remedy && -n ${QUORUS_SKIP_NOTHING:-} ]]; then
-        echo "test: go is missing, and no test may be skipped: $remedy" >&2
-        exit 1
-    elif [[ -n $remedy ]]; then
-        count=$(grep -rhE --include='*_test.go' '^func (Test|Example)' client/go examples | wc -l)
-        notes+=("test: $count skipped without go, and its conformance scenarios; to run them: $remedy")
-        libraries=(python typescript)
-        export QUORUS_MISSING_LIBRARIES=go
+refused=
+skip() { # skip WHAT NEED REMEDY
+    notes+=("test: $1 skipped without $2; to run them: $3")
+    # These data sets are no part of the project, and no script can install them.
+    if [[ -n ${QUORUS_SKIP_NOTHING:-} && $2 != wfinstances && $2 != celspec ]]; then
+        echo "test: $2 is missing, and no test may be skipped: $3" >&2
+        refused=1
     fi
-fi
+}
+print_notes() { ((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"; }
+
+# A test with several cases counts once.
+count_tests() { # count_tests SUITE
+    local folders=("client/$1")
+    [[ $1 == conformance ]] || folders+=(examples)
+    case $1 in
+    python | conformance) set -- 'test_*.py' '^ *(async )?def test_' ;;
+    typescript) set -- '*.test.*' '^ *(test|it)\(' ;;
+    go) set -- '*_test.go' '^func (Test|Example)' ;;
+    esac
+    grep -rhE --include="$1" --exclude-dir={node_modules,build} "$2" "${folders[@]}" | wc -l
+}
+
+usable=()
+export QUORUS_MISSING_LIBRARIES=
+for pair in python:python typescript:node go:go conformance:python; do
+    suite=${pair%:*} need=${pair#*:}
+    # The conformance suite needs the libraries.
+    [[ ${suites[*]%%:*} =~ $suite|conformance ]] || continue
+    remedy=$(scripts/needs.sh remedy "$need")
+    if [[ -z $remedy ]]; then
+        usable+=("$suite")
+        continue
+    fi
+    what="$(count_tests "$suite") of the suite $suite"
+    [[ $suite == conformance ]] || what+=", and its conformance scenarios," QUORUS_MISSING_LIBRARIES+=" $suite"
+    skip "$what" "$need" "$remedy"
+    for index in "${!suites[@]}"; do
+        [[ ${suites[index]%%:*} != "$suite" ]] || unset 'suites[index]'
+    done
+done
 
 # They run after the tests of the workspace: those use all cores, and some count on a leader that stays.
 run_suites() {
     local suite name logs index failed=0 pids=()
+    ((${#suites[@]})) || return 0
     scripts/cargo build --workspace --locked --bins || return
-    for suite in "${libraries[@]}" conformance; do
-        # The conformance suite needs the libraries.
-        if [[ ${suites[*]%%:*} =~ $suite|conformance ]]; then "scripts/$suite.sh" install || return; fi
+    for suite in "${usable[@]}"; do
+        "scripts/$suite.sh" install || return
     done
     logs=$(mktemp -d)
     echo "test: running ${suites[*]}"
     for index in "${!suites[@]}"; do
         IFS=: read -r suite name <<<"${suites[index]}"
-        [[ $suite != "${QUORUS_MISSING_LIBRARIES:-}" ]] || continue
         # Without a trap, a command in the background ignores Ctrl-C.
         (
             trap - INT
@@ -83,9 +112,11 @@ run_suites() {
     return "$failed"
 }
 
-if ((${#suites[@]} && $# && ${#selected[@]} == 0)); then
+if (($# && ${#selected[@]} == 0)); then
+    [[ -z $refused ]] || exit 1
+    ((${#suites[@]} == 0)) || print_notes
     run_suites
-    ((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"
+    print_notes
     exit
 fi
 
@@ -103,24 +134,20 @@ needs() {
 
 needs=$(needs)
 filters=(${selected[@]+"${selected[@]}"})
-refused=
 names=$(cut -d' ' -f1 <<<"$needs" | sort -u)
 for need in $names; do
     remedy=$(scripts/needs.sh remedy "$need")
+    if [[ $need == oidc && -z $remedy ]]; then PATH=$(scripts/runtime.sh node); fi
     [[ -n $remedy ]] || continue
     count=0
     while read -r _ test; do
         filters+=(--skip "$test")
         count=$((count + 1))
     done < <(grep "^$need " <<<"$needs")
-    notes+=("test: $count skipped without $need; to run them: $remedy")
-    # These data sets are no part of the project, and no script can install them.
-    if [[ -n ${QUORUS_SKIP_NOTHING:-} && $need != wfinstances && $need != celspec ]]; then
-        echo "test: $need is missing, and no test may be skipped: $remedy" >&2
-        refused=1
-    fi
+    skip "$count" "$need" "$remedy"
 done
 [[ -z $refused ]] || exit 1
+print_notes
 
 status=0
 if nextest=$(scripts/nextest.sh); then
@@ -135,6 +162,6 @@ else
     notes+=("test: these tests ran without nextest, which is much faster; to get it: cargo install cargo-nextest --locked")
     scripts/cargo test --workspace --locked ${targets[@]+"${targets[@]}"} --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
-((${#suites[@]} == 0)) || run_suites || status=$?
-((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"
+run_suites || status=$?
+print_notes
 exit "$status"

@@ -11,6 +11,7 @@
 set -euo pipefail
 library=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/typescript" && pwd)
 examples=../../examples/durable-functions/typescript
+PATH=$("$library/../../scripts/runtime.sh" node)
 
 [[ ${1:-} != program ]] || exec node "$library/build/program.js" "${@:2}"
 
@@ -34,10 +35,6 @@ generate() { buf generate; }
 compile() { rm -rf dist build && tsc && tsc --project conformance && tsc --project test; }
 
 install() {
-    if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' 2>/dev/null; then
-        echo "typescript: the library needs Node.js 20 or later, and npm" >&2
-        exit 1
-    fi
     make_from node_modules tools package-lock.json
     make_from src/gen generate buf.gen.yaml ../../proto/proto/quorus/v1
     make_from build compile tsconfig.json src conformance test/tsconfig.json "$examples"
