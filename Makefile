@@ -101,6 +101,10 @@ check-release: setup ## Before a release: all checks that are too long for CI; t
 verify: setup ## Read-only gates: format, lints, docs, licences, API lint, house rules
 	@scripts/verify.sh
 
+.PHONY: advisories
+advisories: ## Known vulnerabilities of the Rust dependencies; needs the internet
+	@scripts/deny.sh check advisories
+
 .PHONY: docs
 docs: ## The manual as a site with search; checks its links
 	@scripts/docs.sh

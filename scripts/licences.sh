@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks that the project may use the licence of every dependency. Uses cargo-deny if it is
-# installed. Otherwise this script evaluates the licence expressions from cargo with the same list,
+# Checks that the project may use the licence of every dependency. Uses cargo-deny if it can
+# be had. Otherwise this script evaluates the licence expressions from cargo with the same list,
 # which it reads from deny.toml.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -46,11 +46,11 @@ else
     [[ -z ${QUORUS_SKIP_NOTHING:-} ]] || exit 1
 fi
 
-if cargo deny --version >/dev/null 2>&1; then
-    # Advisories are not checked here. They need the network and change from day to day, so they
-    # belong to a scheduled job and not to the checks of a commit.
-    exec cargo deny --log-level error check licenses bans sources
+if scripts/deny.sh --version >/dev/null; then
+    # Advisories need the network and change from day to day, so `make advisories` checks them.
+    exec scripts/deny.sh --log-level error check licenses bans sources
 fi
+[[ -z ${QUORUS_SKIP_NOTHING:-} ]] || exit 1
 
 cargo tree --workspace --locked --edges normal,build,dev --prefix none --format '{p}|{l}' | sed 's/ (\*)$//; s/ (proc-macro)//' | grep . | sort -u |
     check "packages checked (without cargo-deny: licences only)"

@@ -24,6 +24,7 @@ gate house-rules scripts/tidy.sh
 gate lints scripts/cargo clippy --workspace --locked --all-targets -- -Dwarnings
 if [[ ${1:-} != --quick ]]; then
     gate shell-scripts scripts/shell.sh
+    gate workflows scripts/workflows.sh
     gate python scripts/python.sh lint
     gate typescript scripts/typescript.sh lint
     gate go scripts/go.sh lint

@@ -1,0 +1,24 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check-release:
+    strategy:
+      fail-fast: false
+      matrix:
+        check: [mutants, sim, gameday, test-libraries, fuzz, test-deploy]
+    uses: ./.github/workflows/run.yml
+    with:
+      command: CHECKS=${{ matrix.check }} .ci/run check-release
+
+  advisories:
+    uses: ./.github/workflows/run.yml
+    with:
+      command: make advisories
