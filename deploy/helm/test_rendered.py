@@ -142,7 +142,7 @@ def test_workers_get_only_the_root_and_a_key_for_their_queues():
 
 
 def test_a_stopped_worker_has_time_for_the_grace_period_of_terraform(everything):
-    minutes = re.findall(r"cancel_grace: (\d+)m", (ROOT / "node/spec/library/terraform.yaml").read_text())
+    minutes = re.findall(r"cancel_grace: (\d+)m", (ROOT / "node/shared/language/library/terraform.yaml").read_text())
     workers = everything["Deployment/quorus-worker-build"]
     assert "--shutdown-grace=50s" in args_of(workers)
     assert pod_of(workers)["terminationGracePeriodSeconds"] >= 50 + 60 * max(map(int, minutes)) + 5
