@@ -4,7 +4,6 @@
 //! - [`runs`], [`definitions`], [`flow`], [`cluster`], [`security`]: the services, by subject. [`Api`] implements nearly all.
 //! - [`server`]: all of them on one port, behind the layers that each request passes.
 //!
-//! Invariant: protobuf types are used only up to the conversions of [`quorus_node_request::wire`].
 //! Invariant: no answer is larger than its caller accepts, and it says what was left out
 //! (`node/request/src/wire/room.rs`).
 
