@@ -93,6 +93,21 @@ async fn no_step_has_two_effects_while_workers_and_nodes_are_killed_and_frozen()
     assert!(succeeded > STEPS / 2, "only {succeeded} steps have succeeded");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parent_does_not_retry_a_child_run_that_was_stopped_during_such_a_task() {
+    let cluster = Cluster::start_with(1, &[]).await;
+    let (client, record) = (cluster.client(), Record::default());
+    apply(&client, &workflow("pay", "{id: pay, task: {type: work, on_crash: fail}}")).await;
+    let revision = apply(&client, &workflow("parent", "{id: child, workflow: {name: pay}, retry: {max_attempts: 3}}")).await;
+    let _worker = work(&cluster, "w", 3, &record, |_| std::future::pending());
+    start(&client, "parent", "parent", revision).await;
+    let child = eventually("the task has begun", || async { record.attempts().pop().map(|attempt| attempt.run_id) }).await;
+    stdout(quorus(&cluster).args(["runs", "terminate", &child, "--reason", "it hangs"]));
+    let failure = end(&client, "parent").await.failure.unwrap();
+    assert!(failure.message.contains("not retried, because a step with `on_crash: fail`"), "{failure:?}");
+    assert_eq!(record.attempts().len(), 1);
+}
+
 /// Starts runs whose step `pay` is being executed, is queued, and belongs to a child run that does not exist yet.
 pub async fn start_runs_to_restore(cluster: &Cluster) -> Working {
     let client = cluster.client();
