@@ -86,6 +86,8 @@ children+=("$!")
 echo "golden: defines and starts" >&2
 quietly apply -f definitions --set golden --yes
 format=$(quorus cluster status -o json | jq '.format.active // 1')
+# An erasure leaves a row in each shard. It comes first, because it purges the logs.
+if ((format >= 6)); then quietly cluster erase; fi
 if ((format >= 4)); then quietly apply -f since-4.yaml --yes --reason "commit 4"; fi
 quietly apply -n other -f definitions/workflows.yaml --yes
 
@@ -243,6 +245,8 @@ fi
 if ((format >= 6)); then
     echo "golden: uses what format 6 has brought" >&2
     quietly apply -f since-6.yaml --yes
+    start unknown unknown
+    until_run unknown failed
     start once once
     until_step once pay leased
 fi

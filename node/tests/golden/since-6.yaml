@@ -11,3 +11,19 @@ spec:
       with: {command: 'test -n "$LATER" || exec sleep 600'}
       continue_on_error: true
   output: "${steps.pay.error.type}"
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: cut-short}
+spec:
+  timeout: 3s
+  steps:
+    - {id: pay, task: {type: exec, on_crash: fail}, with: {command: exec sleep 600}}
+---
+# Its child run reports an unknown result, and is not retried.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: unknown}
+spec:
+  steps:
+    - {id: child, workflow: {name: cut-short}, retry: {max_attempts: 3}}
