@@ -33,12 +33,12 @@ const NOT_COVERED: [&str; 8] = [
 
 /// Starts an erasure unless `attach` is set, and waits for its end. Fails unless all nodes have erased.
 pub(super) async fn run(client: &Client, reason: String, attach: bool, globals: &Globals) -> Result<(), Failure> {
-    let progress = Wait::new(client, globals, &client.cluster_status().await?);
     let mut left_out = Vec::new();
     if !attach {
         left_out = client.start_erasure(v1::StartErasureRequest { reason, principal: None }).await?.nodes;
         left_out.retain(|node| node.state() == ErasureState::Unreachable);
     }
+    let progress = Wait::new(client, globals, &client.cluster_status().await?);
     let nodes = wait::until_shown_by(globals, "the erasure", "quorus cluster erase --attach", follow(client, progress, left_out)).await?;
     let failed: Vec<_> = nodes.iter().filter(|node| node.state() != ErasureState::Done).collect();
     term::print_as(
