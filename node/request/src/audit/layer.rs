@@ -171,6 +171,11 @@ pub fn write_success(log: &AuditLog, path: &str) {
     }
 }
 
+/// Writes the call that this task handles as a refused one, although its answer is no error.
+pub fn write_denial(log: &AuditLog, path: &str, caller: &Caller, refusal: &Status) {
+    log.append(judged(sent_by(method(path), Sender::checked(caller)), Some(refusal)));
+}
+
 /// Builds the audit log line of a call whose result is not known.
 fn line(method: &Method, call: &Call) -> Line {
     let told = call.told();

@@ -22,7 +22,7 @@ mod message;
 mod methods;
 mod read;
 
-pub use layer::{AttributeCalls, WriteCalls, write_success};
+pub use layer::{AttributeCalls, WriteCalls, write_denial, write_success};
 pub use line::{Line, Verdict};
 pub use log::AuditLog;
 pub use read::{Position, Query};

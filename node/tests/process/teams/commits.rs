@@ -96,6 +96,8 @@ async fn each_part_of_a_commit_needs_its_own_permission() {
         has(&author.ends(false, "apply -f - --yes", &format!("{own}{other}")), &["PERMISSION_DENIED"]);
         author.fails("workflows get own -n shop");
     }
+    let denied = || User::admin(&cluster).ends(true, "audit list --verdict denied", "");
+    eventually("the audit log has the refusals", || async { denied().contains("PlanDefinitions").then_some(()) }).await;
     let answer = author.typed("apply -f - -o json", &own).1;
     has(&answer, &["\"changed\": true", "\"version\"", "\"name\": \"own\""]);
 }

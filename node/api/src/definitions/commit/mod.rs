@@ -16,7 +16,11 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use quorus_node_automation::schedules::replace::settle;
-use quorus_node_request::wire::{RequestContext, errors, limits::MESSAGE_BYTES_MAX};
+use quorus_node_request::{
+    audit,
+    caller::Caller,
+    wire::{RequestContext, errors, errors::reason::PERMISSION_DENIED, limits::MESSAGE_BYTES_MAX},
+};
 use quorus_node_service::{
     LeaderCall, ServiceContext,
     system::{
@@ -30,7 +34,7 @@ use quorus_node_state::{
 };
 use quorus_proto::v1::{self, definition_service_client::DefinitionServiceClient, definition_service_server::DefinitionService};
 use quorus_raft::Group;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use self::judgement::{Judgement, Purpose};
 use crate::services::Api;
@@ -61,6 +65,7 @@ impl DefinitionService for Api {
         request: Request<v1::PlanDefinitionsRequest>,
     ) -> Result<Response<v1::PlanDefinitionsResponse>, Status> {
         let request_context = RequestContext::of(&request);
+        let caller = request.extensions().get::<Arc<Caller>>().cloned();
         let v1::PlanDefinitionsRequest { commit, principal, deletions_only } = request.into_inner();
         let _permit = self.context.admission.change()?;
         require_format(&self.context, Format::V5, "definitions can be applied together").await?;
@@ -68,6 +73,12 @@ impl DefinitionService for Api {
         let judged =
             Judgement::of(&self.context, &request_context, &commit.unwrap_or_default(), principal.as_ref(), purpose).boxed().await?;
         let (changes, warnings) = judged.shown(request_context.size_limit()?);
+        // Clients apply nothing after such a plan, so no later call would be refused and written.
+        let is_denied = changes.iter().filter_map(|change| change.refusal.as_ref()).any(|refusal| refusal.reason == PERMISSION_DENIED);
+        if let Some(caller) = caller.filter(|_| is_denied) {
+            let refusal = errors::status(Code::PermissionDenied, PERMISSION_DENIED, String::new());
+            audit::write_denial(&self.context.audit, "/quorus.v1.DefinitionService/PlanDefinitions", &caller, &refusal);
+        }
         Ok(Response::new(v1::PlanDefinitionsResponse { changes, warnings }))
     }
 }
