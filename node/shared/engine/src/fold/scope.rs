@@ -38,6 +38,8 @@ pub(super) fn step_reopened(state: &mut StepState, generation: u32, epoch: u32, 
     let before = std::mem::take(state);
     *state =
         StepState { generation, epoch, attempt: before.attempt, worker: before.worker, outcomes: before.outcomes, ..StepState::default() };
+    // A skip reopens the step, too. So this stays until the step begins again.
+    state.unknown_result = before.unknown_result;
     if in_doubt {
         state.in_doubt = true;
         state.input = before.input;

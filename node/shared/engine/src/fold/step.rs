@@ -10,6 +10,7 @@ use crate::{
 pub(super) fn ready(state: &mut StepState, time: Timestamp, input: &Option<Payload>, step_deadline: Option<Timestamp>) {
     if state.ready_at.is_none() {
         state.ready_at = Some(time);
+        state.unknown_result = false;
     }
     if input.is_some() {
         state.input.clone_from(input);

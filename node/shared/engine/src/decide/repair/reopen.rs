@@ -81,6 +81,18 @@ impl<'d> Decider<'_, 'd, '_> {
         })
     }
 
+    /// An entry that would run again, although it has an unknown result that was not undone.
+    pub(super) fn unknown_to_repeat(&self, scope: &ScopeId) -> Option<StepId> {
+        self.continuations(scope, None).into_values().find_map(|(instance, continuation)| match continuation {
+            Continuation::Stays => None,
+            Continuation::GoesOn => self.unknown_to_repeat(&Some(instance.id)),
+            Continuation::Retried | Continuation::Anew => {
+                let is_undone = self.draft.is_undone(&instance.id, self.draft.current(&instance)?);
+                (!is_undone && self.has_unknown_result(&instance)).then_some(instance.id)
+            }
+        })
+    }
+
     /// True for a step past a point of no return, and for a container with such a step.
     pub(super) fn is_past_no_return(&self, instance: &Instance<'d>) -> bool {
         let is_container = instance.item.is_some() || instance.step.kind.is_container();

@@ -1,10 +1,10 @@
 //! Skip: continues without a step. The step is either waiting, or it is a step or container that
 //! failed and holds up the run.
 
-use super::super::{Decider, End};
+use super::super::{Decider, End, reserved};
 use super::Justification;
 use crate::run::{Instance, States, in_scope};
-use crate::{EventKind, Payload, Rejection, Repair, Role, RunStatus, SkipCause, StepId, StepStatus};
+use crate::{EventKind, Payload, Rejection, Repair, Role, RunStatus, SkipCause, StepId, StepStatus, failure_type};
 
 pub(in super::super) fn skip(
     decider: &mut Decider<'_, '_, '_>,
@@ -36,6 +36,10 @@ pub(in super::super) fn skip(
     match instance.undoes {
         _ if !holds_up => {}
         true => decider.go_on_back(),
+        false if decider.stays_held() => {
+            decider.settle();
+            return Ok(());
+        }
         // Steps that were stopped because of the skipped step start again.
         false => decider.go_forward(),
     }
@@ -72,6 +76,20 @@ impl<'d> Decider<'_, 'd, '_> {
             }
         }
         Ok(overrides)
+    }
+
+    /// Asks for attention again if going forward would repeat another step with an unknown result. A skip decides about one step.
+    fn stays_held(&mut self) -> bool {
+        let Some((other, attention)) = self.unknown_to_repeat(&None).zip(self.draft.head().attention.clone()) else { return false };
+        let message = "it may have had an effect, and `on_crash: fail` applies; skip it, too, or retry the run to execute it again";
+        let failure = Some(reserved(failure_type::INTERRUPTED, message).of_step(&other));
+        // A new request begins the steps of `on_attention` anew, which would orphan those that are open.
+        let plan = self.draft.run.plan();
+        let is_open = |step: &crate::PlannedStep| self.draft.entry(&step.id).is_some_and(|state| state.status.is_open());
+        if !plan.on_attention.iter().map(|&index| &plan.steps[index]).any(is_open) {
+            self.push(EventKind::AttentionRequested { cause: attention.cause, step: attention.step, failure });
+        }
+        true
     }
 
     /// Reopens an ended step, so that it can end as skipped. Work inside of a container is kept.

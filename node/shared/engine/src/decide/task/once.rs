@@ -33,10 +33,14 @@ impl PlannedStep {
 const CUT_OFF: &[&str] = &["ContainerLost", "Evicted", "OutOfMemory", "ProcessLost", "Signal"];
 
 fn is_result_unknown(step: &PlannedStep, state: &StepState) -> bool {
-    if !matches!(state.status, StepStatus::Failed | StepStatus::Cancelled) {
+    if !matches!(state.status, StepStatus::Failed | StepStatus::Cancelled | StepStatus::Skipped) {
         return false;
     }
     let Some(task) = step.kind.task().filter(|task| task.fail_on_crash && state.in_doubt) else { return false };
+    // A person skips such a step because it has had its effect.
+    if state.status == StepStatus::Skipped {
+        return true;
+    }
     let kind = state.failure.as_ref().map_or("", |failure| failure.kind.as_str());
     let was_stopped = state.status == StepStatus::Cancelled;
     if task.builtin == Some(BuiltIn::Http) {
