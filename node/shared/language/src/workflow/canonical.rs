@@ -16,7 +16,7 @@ use crate::language::schema;
 /// in layout, comments, order of keys or spelling of durations give the same bytes.
 ///
 /// ```
-/// use quorus_spec::{canonical, read};
+/// use quorus_language::{canonical, read};
 /// let text = |with| format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: x}}\nspec: {{steps: [{{id: a, set: {with}}}]}}\n");
 /// let digest = |text: String| canonical(&read(&text, "x").workflow.unwrap()).1;
 /// assert_eq!(digest(text("{a: 1, b: 2}")), digest(text("{b: 2, a: 0x1}")));
