@@ -36,7 +36,7 @@ suite_rust() {
     local tests=$old/client/tests/integration crate file externs=()
     left_out "unit tests in Rust" "they are part of the library's sources"
     # Cargo would compile the library again for another folder. So rustc gets the files that cargo has built here.
-    scripts/cargo build --workspace --locked --bin quorus --message-format=json-render-diagnostics >"$old/built.json"
+    scripts/cargo build --workspace --locked --bins --message-format=json-render-diagnostics >"$old/built.json"
     for crate in quorus_client axum futures serde_json tempfile tokio tokio_stream tonic tonic_types; do
         file=$(grep -oE "[^\"]*/lib$crate(-[0-9a-f]+)?\.rlib" "$old/built.json" | tail -n 1) || die "cargo has not built $crate"
         externs+=(--extern "$crate=$file")
