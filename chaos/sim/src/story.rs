@@ -115,7 +115,7 @@ impl Story {
         self.0.lock().clients_done += 1;
     }
 
-    /// Records that so many nodes have finished an erasure.
+    /// Adds to the count of finished erasures, one for each node.
     pub(super) fn erased(&self, node_count: usize) {
         self.0.lock().erasures_done += node_count as u64;
     }
