@@ -2,7 +2,11 @@
 
 /// Cuts a text to `max` characters, with an ellipsis at the end.
 pub fn cut(text: &str, max: usize) -> String {
-    if text.chars().count() <= max { text.to_owned() } else { text.chars().take(max.saturating_sub(1)).chain(['…']).collect() }
+    if text.len() <= max || text.chars().nth(max).is_none() {
+        text.to_owned()
+    } else {
+        text.chars().take(max.saturating_sub(1)).chain(['…']).collect()
+    }
 }
 
 /// A number with a noun, for example `1 step` or `2 steps`.

@@ -8,7 +8,7 @@ use quorus_node_base::clock::zones;
 use quorus_node_base::observe::diagnostics::Diagnostics;
 use quorus_node_cluster::finalizer::Progress;
 use quorus_node_request::wire::MESSAGE_BYTES_MAX;
-use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits, to_proto};
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
@@ -208,8 +208,7 @@ impl ClusterService for Api {
         }
         quorus_node_service::system::change::require_format(&self.context, Format::V5, "the rules can be changed").await?;
         let principal = Some(quorus_node_state::codec::principal_to_proto(&from_proto::principal(principal)));
-        let command =
-            SystemCommand::SetStrictRules(quorus_proto::log::SetStrictRules { strict, principal, reason: limits::cut_reason(&reason) });
+        let command = SystemCommand::SetStrictRules(quorus_proto::log::SetStrictRules { strict, principal, reason });
         let changed = self.context.port.propose_for(&request_context, &command).await?.has_changed();
         Ok(Response::new(v1::SetStrictRulesResponse { changed }))
     }
@@ -230,11 +229,8 @@ impl ClusterService for Api {
         if active < Format::V2 {
             return Err(errors::format_not_active("unverified approvals can be changed", Format::V2, active));
         }
-        let command = SystemCommand::SetUnverifiedApprovals {
-            allow,
-            principal: from_proto::principal(principal),
-            reason: limits::cut_reason(&reason),
-        };
+        node_change::check_reason(context, &reason)?;
+        let command = SystemCommand::SetUnverifiedApprovals { allow, principal: from_proto::principal(principal), reason };
         match context.port.propose_for(&request_context, &command).await? {
             SystemAnswer::ClusterChanged { changed } => Ok(Response::new(v1::SetUnverifiedApprovalsResponse { changed })),
             _ => Err(errors::outcome_unknown()),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorus_node_cluster::members::{Move, Reason, Refusal, refuse};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
@@ -46,11 +47,11 @@ impl Api {
         if let Some(refusal) = refuse(&cluster, node, state, is_lost, |node| context.planner.health(node)) {
             return Err(refused(&refusal));
         }
+        check_reason(context, &reason)?;
         if dry_run {
             return Ok(true);
         }
-        let change =
-            MembersChange::SetState { node, state, principal: from_proto::principal(principal), reason: limits::cut_reason(&reason) };
+        let change = MembersChange::SetState { node, state, principal: from_proto::principal(principal), reason };
         match context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await? {
             SystemAnswer::ClusterChanged { changed: true } => Ok(true),
             SystemAnswer::ClusterChanged { changed: false } => {
@@ -88,6 +89,19 @@ impl Api {
             _ => Err(errors::outcome_unknown()),
         }
     }
+}
+
+/// Refuses a long reason for which the record of the cluster has no room. That one record has the reasons of all nodes.
+pub(super) fn check_reason(context: &ServiceContext, text: &str) -> Result<(), Status> {
+    limits::check_reason(text)?;
+    let Some(cluster) = context.system.cluster() else { return Ok(()) };
+    let switches = cluster.nodes.values().filter_map(|node| node.changed.as_ref()).chain(&cluster.approvals_changed);
+    let used: usize = switches.map(|switch| switch.reason.len()).sum();
+    if used + text.len() <= limits::REASON_BYTES_MAX || limits::short_reason(text) == text {
+        return Ok(());
+    }
+    let what = "has more than 2 MiB together with the stored reasons of nodes and unverified approvals; use at most 4096 characters";
+    Err(errors::invalid(vec![("reason".into(), what.into())]))
 }
 
 /// Refuses a change that older formats can't store.

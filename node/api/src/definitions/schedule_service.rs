@@ -136,7 +136,8 @@ impl ScheduleService for Api {
         named(&mut message.namespace, &message.name)?;
         let _permit = self.context.admission.change()?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
-        let command = change(&key, message.principal.clone(), Change::Pause(PauseSchedule { reason: limits::cut_reason(&message.reason) }));
+        limits::check_reason(&message.reason)?;
+        let command = change(&key, message.principal.clone(), Change::Pause(PauseSchedule { reason: message.reason.clone() }));
         let group = self.context.system_group()?;
         let here = || async {
             let schedule = self.changed_schedule(&group, &key, &command).await?;

@@ -138,7 +138,8 @@ impl TriggerService for Api {
         named(&mut message.namespace, &message.name)?;
         let _permit = self.context.admission.change()?;
         let (namespace, name) = (&message.namespace, &message.name);
-        let pause = Change::Pause(PauseTrigger { reason: limits::cut_reason(&message.reason) });
+        limits::check_reason(&message.reason)?;
+        let pause = Change::Pause(PauseTrigger { reason: message.reason.clone() });
         let command = change(namespace, name, message.principal.clone(), pause);
         let group = self.context.system_group()?;
         let here = || async {

@@ -31,7 +31,10 @@ use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceC
 use quorus_raft::Group;
 use tonic::{Request, Response, Status, transport::Channel};
 
-use crate::{Api, flow::queue_service::switched};
+use crate::{
+    Api,
+    flow::queue_service::{switched, switched_whole},
+};
 
 /// Counting of parked runs stops at this number.
 const PARKED_COUNTED: usize = 10_000;
@@ -465,8 +468,8 @@ fn show_pause(context: &ServiceContext, shown: &mut v1::WorkflowVersion) {
 
 /// Adds to a workflow version who paused the workflow, and how many runs are parked.
 fn show_parked(context: &ServiceContext, shown: &mut v1::WorkflowVersion) -> Result<(), Status> {
-    show_pause(context, shown);
     let (namespace, name) = names(shown.workflow.as_ref());
+    shown.paused = context.system.flow().paused_workflow(&namespace, &name).map(switched_whole);
     let parked = context.system.parked_runs(&namespace, &name, PARKED_COUNTED).map_err(|error| errors::internal(&error))?;
     shown.parked_runs = u32::try_from(parked).unwrap_or(u32::MAX);
     Ok(())

@@ -53,7 +53,8 @@ impl QueueService for Api {
             }
         }
         for (queue, switch) in self.context.system.flow().paused_queues.iter().filter(|(queue, _)| only.is_none_or(|only| only == *queue)) {
-            queues.entry(queue.clone()).or_insert_with(|| empty(queue)).paused = Some(switched(switch));
+            let paused = if only.is_some() { switched_whole(switch) } else { switched(switch) };
+            queues.entry(queue.clone()).or_insert_with(|| empty(queue)).paused = Some(paused);
         }
         if let Some(only) = only {
             queues.entry(only.to_owned()).or_insert_with(|| empty(only));
@@ -91,15 +92,24 @@ impl Api {
         if !limits::is_name(&queue) {
             return Err(errors::invalid(vec![("queue".into(), limits::NAME_RULE.into())]));
         }
-        let command =
-            FlowCommand::SetQueuePaused { queue, on, principal: from_proto::principal(principal), reason: limits::cut_reason(&reason) };
+        limits::check_reason(&reason)?;
+        let command = FlowCommand::SetQueuePaused { queue, on, principal: from_proto::principal(principal), reason };
         Ok(change_flow(&self.context, request_context, command).await?.changed)
     }
 }
 
-/// Converts a pause or a drain to the message for clients.
+/// Converts a pause or a drain to the message for lists, which cuts a long reason.
 pub(crate) fn switched(switch: &Switch) -> v1::Switched {
-    v1::Switched { since: Some(to_proto::time(switch.since)), by: Some(to_proto::principal(&switch.by)), reason: switch.reason.clone() }
+    v1::Switched {
+        since: Some(to_proto::time(switch.since)),
+        by: Some(to_proto::principal(&switch.by)),
+        reason: limits::short_reason(&switch.reason),
+    }
+}
+
+/// The same with the whole reason, for an answer about one object.
+pub(crate) fn switched_whole(switch: &Switch) -> v1::Switched {
+    v1::Switched { reason: switch.reason.clone(), ..switched(switch) }
 }
 
 fn empty(queue: &str) -> v1::QueueStatus {

@@ -66,8 +66,8 @@ impl Api {
         if worker.is_empty() || worker.len() > limits::NAME_CHARS_MAX {
             return Err(errors::invalid(vec![("name".into(), "is required, at most 200 characters".into())]));
         }
-        let command =
-            FlowCommand::SetWorkerDrained { worker, on, principal: from_proto::principal(principal), reason: limits::cut_reason(&reason) };
+        limits::check_reason(&reason)?;
+        let command = FlowCommand::SetWorkerDrained { worker, on, principal: from_proto::principal(principal), reason };
         Ok(change_flow(&self.context, request_context, command).await?.changed)
     }
 }

@@ -156,7 +156,7 @@ impl AccessService for Api {
     ) -> Result<Response<v1::RevokeCredentialResponse>, Status> {
         let request_context = RequestContext::of(&request);
         let v1::RevokeCredentialRequest { credential, reason, principal } = request.into_inner();
-        let reason = limits::cut_reason(&reason);
+        limits::check_reason(&reason)?;
         let _permit = self.context.admission.change()?;
         if !api_key::is_id(&credential) {
             return Err(errors::invalid(vec![(

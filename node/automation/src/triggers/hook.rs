@@ -40,7 +40,7 @@ use quorus_node_access::{Permission, Where, decide};
 use quorus_node_base::{aside, net::charset, observe::names};
 use quorus_node_request::{
     definitions::{trigger, trigger::Definition},
-    wire::{errors::reason, to_proto},
+    wire::{errors::reason, limits::short_reason, to_proto},
 };
 use quorus_node_service::{Owned, ServiceContext};
 use quorus_proto::log::{Principal, StoredTrigger};
@@ -253,7 +253,7 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
     })?;
     auth::forget_proofs(&definition.auth, &mut post);
     if let Some(pause) = &state.pause {
-        let why = if pause.reason.is_empty() { String::new() } else { format!(": {}", pause.reason) };
+        let why = if pause.reason.is_empty() { String::new() } else { format!(": {}", short_reason(&pause.reason)) };
         return Err(HookError::new(StatusCode::SERVICE_UNAVAILABLE, reason::TRIGGER_PAUSED, format!("the trigger is paused{why}")));
     }
     hooks.check_owner(context, &owned((namespace, name), state.applied_by.as_ref(), &definition))?;

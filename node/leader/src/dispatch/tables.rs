@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{RunUid, StepId};
 use quorus_node_base::observe::names;
+use quorus_node_request::wire::limits::short_reason;
 use quorus_node_state::{limits::LimitRules, system::FlowState};
 use quorus_proto::{
     peer::{self, LinkResponse, link_response::Message},
@@ -203,7 +204,7 @@ impl Tables {
     pub(super) fn cancel(&self, session: SessionKey, name: &LeaseName, reason: &str, grace: Duration) {
         let Some(known) = self.sessions.get(session) else { return };
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let cancel = v1::CancelTask { lease: name.encode(), reason: reason.to_owned(), grace_ms };
+        let cancel = v1::CancelTask { lease: name.encode(), reason: short_reason(reason), grace_ms };
         send(&known.link, Message::Cancel(peer::CancelPushed { session: session.session, cancel: Some(cancel) }));
     }
 

@@ -18,7 +18,9 @@ pub const LINK_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024 * 1024;
 pub const TASK_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Longest id or name, in characters.
 pub const NAME_CHARS_MAX: usize = 200;
-/// Longest reason that is stored, in characters.
+/// Longest reason that is stored, in bytes. An answer with it has to fit into the 4 MiB that gRPC libraries accept.
+pub const REASON_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Longest copy of a reason, in characters.
 const REASON_CHARS_MAX: usize = 4096;
 /// Maximum number of labels of a start request.
 pub const LABELS_MAX: usize = 64;
@@ -93,8 +95,17 @@ pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status>
     if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }
 }
 
-/// Cuts a reason that is too long. A refusal would keep a program from pausing or stopping something.
-pub fn cut_reason(text: &str) -> String {
+/// Refuses a reason that is too large to store.
+pub fn check_reason(text: &str) -> Result<(), Status> {
+    if text.len() <= REASON_BYTES_MAX {
+        return Ok(());
+    }
+    let what = format!("has {} bytes, and may have 2 MiB; store the text elsewhere, and give a link to it", text.len());
+    Err(errors::invalid(vec![("reason".to_owned(), what)]))
+}
+
+/// A short copy of a stored reason, for lists and messages that repeat it. It ends with `…` if it was cut.
+pub fn short_reason(text: &str) -> String {
     quorus_text::cut(text, REASON_CHARS_MAX)
 }
 

@@ -11,7 +11,7 @@ use prost::Message;
 use quorus_proto::{REFERENCE_ENCODING, v1};
 
 use super::{
-    SizeLimit,
+    SizeLimit, limits,
     size_limit::FRAME_BYTES,
     value_location::{ValueKind, ValueLocation, run_name},
 };
@@ -77,11 +77,15 @@ impl SizeLimit {
         }
     }
 
-    /// Replaces large values by references until the message fits, as far as possible.
+    /// Replaces large values by references until the message fits, as far as possible. First it cuts a reason that takes most of the room.
     fn refer<M: Values>(self, message: &mut M, run: impl Fn(&M) -> String) {
         let mut excess = (message.encoded_len() + FRAME_BYTES).saturating_sub(self.0);
         if excess == 0 {
             return;
+        }
+        if let Some(reason) = message.reason_mut().filter(|reason| reason.len() > self.0 / 2) {
+            *reason = limits::short_reason(reason);
+            excess = (message.encoded_len() + FRAME_BYTES).saturating_sub(self.0);
         }
         let mut found = Vec::new();
         message.values(&mut |location, value| found.push((location.rank(), Reverse(value.data.len()), found.len())));
@@ -116,9 +120,17 @@ pub trait Values: Message {
     fn values(&mut self, visit: &mut Visit<'_>);
     /// The field that counts the values that were replaced by references.
     fn references(&mut self) -> &mut u32;
+    /// The reason in the message, if it can be long.
+    fn reason_mut(&mut self) -> Option<&mut String> {
+        None
+    }
 }
 
 impl Values for v1::Run {
+    fn reason_mut(&mut self) -> Option<&mut String> {
+        self.stopped_by.as_mut().map(|stop| &mut stop.reason)
+    }
+
     fn values(&mut self, visit: &mut Visit<'_>) {
         self.steps.iter_mut().for_each(|step| step.values(visit));
         self.failure
@@ -148,6 +160,10 @@ impl Values for v1::StepState {
 }
 
 impl Values for v1::HistoryEvent {
+    fn reason_mut(&mut self) -> Option<&mut String> {
+        Some(&mut self.reason)
+    }
+
     fn values(&mut self, visit: &mut Visit<'_>) {
         let of = |kind| ValueLocation::Event(self.sequence, kind);
         self.failure.iter_mut().flat_map(|failure| &mut failure.details).for_each(|value| visit(of(ValueKind::Failure), value));
@@ -205,6 +221,20 @@ mod tests {
 
     fn is_reference(value: &Option<v1::Payload>) -> bool {
         value.as_ref().is_some_and(|value| value.encoding == REFERENCE_ENCODING)
+    }
+
+    #[test]
+    fn a_long_reason_is_cut_only_if_it_does_not_fit() {
+        for (limit, last) in [(BYTES_DEFAULT, 'x'), (BYTES_MIN, '…')] {
+            let reason = "x".repeat(limits::REASON_BYTES_MAX);
+            let mut events = vec![v1::HistoryEvent { reason: reason.clone(), ..v1::HistoryEvent::default() }];
+            SizeLimit(limit).page(&mut events, |_| String::new());
+            assert!(events[0].encoded_len() <= limit && events[0].reason.ends_with(last));
+
+            let mut stopped = v1::Run { stopped_by: Some(v1::Decision { reason, ..v1::Decision::default() }), ..run(2, 10) };
+            SizeLimit(limit).run(&mut stopped);
+            assert!(stopped.encoded_len() <= limit && stopped.stopped_by.unwrap().reason.ends_with(last));
+        }
     }
 
     #[test]

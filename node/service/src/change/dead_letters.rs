@@ -7,7 +7,7 @@ use quorus_node_leader::{
 };
 use quorus_node_request::{
     routing::RunKey,
-    wire::{errors, errors::reason, from_proto},
+    wire::{errors, errors::reason, from_proto, limits},
 };
 use quorus_node_state::{
     replica::{BatchAnswer, RecordAnswer},
@@ -41,7 +41,7 @@ pub(crate) async fn settle(led: &LedShard, uid: RunUid, item: &StepId, generatio
 /// Discards the dead letter of an item. The reason is recorded in the run's history first. This node
 /// leads the shard of the run.
 pub async fn discard(context: &ServiceContext, led: &LedShard, message: &v1::DiscardDeadLetterRequest) -> Result<(), Status> {
-    super::command_check::check_reason(&message.reason)?;
+    limits::check_reason(&message.reason)?;
     let permit = context.admission.change()?;
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);

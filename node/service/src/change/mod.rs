@@ -88,8 +88,8 @@ impl ChangeRun {
     /// Fills in what the caller left out, and checks the request.
     fn complete(&mut self) -> Result<(), Status> {
         limits::check_run_key(&mut self.namespace, &self.run_id)?;
-        if let Change::Cancel { reason, .. } | Change::Terminate { reason } = &mut self.change {
-            *reason = limits::cut_reason(reason);
+        if let Change::Cancel { reason, .. } | Change::Terminate { reason } = &self.change {
+            limits::check_reason(reason)?;
         }
         if let Change::Signal(signal) = &mut self.change {
             if signal.id.is_empty() {
@@ -182,14 +182,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_for_stopping_a_run_is_limited() {
-        for (chars, is_whole) in [(4_096, true), (4_097, false)] {
+    fn the_reason_for_stopping_a_run_is_whole_or_refused() {
+        for (chars, is_accepted) in [(4_097, true), (1024 * 1024, true), (1024 * 1024 + 1, false)] {
             let reason = "ü".repeat(chars);
             for change in [Change::Cancel { reason: reason.clone(), compensate: true }, Change::Terminate { reason }] {
                 let mut request = ChangeRun { namespace: String::new(), run_id: "a".to_owned(), principal: Principal::default(), change };
-                request.complete().unwrap();
+                assert_eq!(request.complete().is_ok(), is_accepted);
                 let (Change::Cancel { reason, .. } | Change::Terminate { reason }) = request.change else { unreachable!() };
-                assert_eq!((reason.chars().count(), reason.ends_with('ü')), (4_096, is_whole));
+                assert_eq!(reason.chars().count(), chars);
             }
         }
     }

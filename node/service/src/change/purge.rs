@@ -12,7 +12,6 @@ use crate::{ServiceContext, uid_of};
 
 /// Removes a run that has ended. This node leads the shard of the run.
 pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::PurgeRunRequest) -> Result<RunUid, Status> {
-    super::command_check::check_reason(&message.reason)?;
     let _permit = context.admission.change()?;
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);

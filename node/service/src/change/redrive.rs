@@ -14,7 +14,7 @@ use quorus_engine::{Command, Event, EventKind, Parent, Payload, Run, RunInfo, Ru
 use quorus_node_leader::mailboxes::{Ask, LedShard};
 use quorus_node_request::{
     routing::RunKey,
-    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto, limits},
 };
 use quorus_node_state::{codec, store::ShardStore};
 use quorus_proto::{peer::RedriveItemRequest, v1};
@@ -35,7 +35,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Redrives an item. This node leads the shard of the item's run. Returns the id of the run that
 /// executes the item again.
 pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::RedriveDeadLetterRequest) -> Result<String, Status> {
-    super::command_check::check_reason(&message.reason)?;
+    limits::check_reason(&message.reason)?;
     let permit = context.admission.change()?;
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);
@@ -87,12 +87,13 @@ async fn retry(context: &ServiceContext, message: &v1::RedriveDeadLetterRequest,
     let mut retry = v1::RetryRunRequest {
         namespace: message.namespace.clone(),
         run_id: run_id.to_owned(),
-        reason: message.reason.clone(),
+        // A retry refuses a long reason. The note in the item's run has all of it.
+        reason: limits::short_reason(&message.reason),
         principal: message.principal.clone(),
         ..v1::RetryRunRequest::default()
     };
     let principal = from_proto::principal(message.principal.clone());
-    let command = Command::Retry { principal, reason: message.reason.clone(), raise_budget: 0.0 };
+    let command = Command::Retry { principal, reason: retry.reason.clone(), raise_budget: 0.0 };
     match change_once(context, &RequestContext::within(ANSWER_WITHIN), &mut retry, &command).await {
         Ok(_) => Ok(()),
         // The run is active, or has succeeded.

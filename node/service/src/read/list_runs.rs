@@ -89,6 +89,7 @@ impl Page {
             // The run may have changed or been removed since the list was read.
             let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
             let Some(mut run) = run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)) else { continue };
+            run.stopped_by.iter_mut().for_each(|stop| stop.reason = limits::short_reason(&stop.reason));
             if message.with_failed_items {
                 run.failed_items = failed_items(context, &store, cursor.uid).map_err(|error| errors::internal(&error))?;
             }

@@ -25,8 +25,9 @@ pub fn wanted(context: &ServiceContext, lasts: Option<prost_types::Duration>, re
     if !violations.is_empty() {
         return Err(errors::invalid(violations));
     }
+    limits::check_reason(&reason)?;
     let lasts = i64::try_from(lasts.as_millis()).unwrap_or(i64::MAX);
-    Ok(Some(log::Override { until_ms: context.clock.now().0.saturating_add(lasts), reason: limits::cut_reason(&reason) }))
+    Ok(Some(log::Override { until_ms: context.clock.now().0.saturating_add(lasts), reason }))
 }
 
 /// Converts an override to the message of the API.

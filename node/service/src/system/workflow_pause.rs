@@ -43,9 +43,10 @@ pub async fn pause_workflow(
     reason: String,
 ) -> Result<PausedWorkflow, Status> {
     limits::check_namespace(&mut namespace)?;
+    limits::check_reason(&reason)?;
     let _permit = context.admission.change()?;
     version_of(context, &namespace, &workflow, 0).await?;
-    let command = FlowCommand::SetWorkflowPaused { namespace, workflow, on: true, principal, reason: limits::cut_reason(&reason) };
+    let command = FlowCommand::SetWorkflowPaused { namespace, workflow, on: true, principal, reason };
     let FlowChange { changed, revision, .. } = change_flow(context, request_context, command).await?;
     let unconfirmed_shards = find_unconfirmed(context, request_context, revision).await?;
     Ok(PausedWorkflow { changed, revision, unconfirmed_shards })

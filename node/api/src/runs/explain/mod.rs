@@ -15,7 +15,7 @@ use quorus_engine::{BuiltIn, Plan, PlannedKind, PlannedStep, Role, RunStatus, St
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
 use quorus_node_request::{
     caller::Serving,
-    wire::{SizeLimit, errors, to_proto},
+    wire::{SizeLimit, errors, limits::short_reason, to_proto},
 };
 use quorus_node_service::{ServiceContext, captions, compare_run, possible_repairs, system::vouching};
 use quorus_node_state::{store::LoadedRun, system::FlowState};
@@ -379,5 +379,5 @@ fn until(state: &StepState) -> Option<Timestamp> {
 }
 
 fn with_reason(text: String, reason: &str) -> String {
-    if reason.is_empty() { text } else { format!("{text}: {reason}") }
+    if reason.is_empty() { text } else { format!("{text}: {}", short_reason(reason)) }
 }

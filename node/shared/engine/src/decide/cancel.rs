@@ -4,6 +4,11 @@
 use super::Decider;
 use crate::{AttentionCause, EventKind, OnFailure, Phase, Principal, Rejection, RunStatus};
 
+/// Each step that is asked to stop gets a copy of the reason. The longest copy, in characters.
+const COPY_CHARS_MAX: usize = 4096;
+/// All these copies together, in characters.
+const COPIES_CHARS_MAX: usize = 4 * 1024 * 1024;
+
 /// Cancelling again, or while the run is already undoing its work, changes nothing. A run that was
 /// held after a failure is cancelled like a running one.
 pub(super) fn cancel(decider: &mut Decider<'_, '_, '_>, principal: &Principal, reason: &str, compensate: bool) -> Result<(), Rejection> {
@@ -36,7 +41,9 @@ pub(super) fn cancel(decider: &mut Decider<'_, '_, '_>, principal: &Principal, r
         status @ (RunStatus::Succeeded | RunStatus::Failed | RunStatus::Terminated) => return Err(Rejection::RunEnded(status)),
     }
     decider.push(EventKind::RunCancelRequested { principal: principal.clone(), reason: reason.to_owned(), compensate });
-    decider.stop_steps(&None, if reason.is_empty() { "the run was cancelled" } else { reason });
+    let open = decider.draft.index.open.from(std::ops::Bound::Unbounded).count();
+    let copy = quorus_rules::cut(reason, COPY_CHARS_MAX.min(COPIES_CHARS_MAX / open.max(1)));
+    decider.stop_steps(&None, if reason.is_empty() { "the run was cancelled" } else { copy.as_str() });
     decider.settle();
     Ok(())
 }

@@ -472,3 +472,15 @@ fn a_returned_task_keeps_its_checkpoint_only_if_the_run_has_room() {
         assert_eq!(world.run.step(&step).unwrap().checkpoint.is_some(), is_kept);
     }
 }
+
+#[test]
+fn a_long_reason_is_whole_in_the_run_and_cut_in_its_steps() {
+    let mut script = super::script::Script::new();
+    for line in ["step a task", "start", "lease a"] {
+        script.command(line);
+    }
+    let reason = "x".repeat(5_000);
+    let lines = script.command(&format!("cancel \"{reason}\""));
+    assert!(lines[0].ends_with(&format!("run cancelled by ann because: {reason}")));
+    assert!(lines[1].ends_with(&format!("because: {}…", "x".repeat(4_095))));
+}
