@@ -243,6 +243,13 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             match client.skip_step(request).await {
                 Ok(run) => {
                     changed(globals, &run)?;
+                    if run.status() == v1::RunStatus::NeedsAttention {
+                        let explain = v1::ExplainRunRequest { run_id: run.run_id.clone(), ..Default::default() };
+                        // The skip was carried out, so a missing explanation is no error.
+                        if let Ok(answer) = client.explain_run(explain).await {
+                            term::remark(globals, view::why(&answer).trim_end());
+                        }
+                    }
                     parent::tell(&client, globals, &run).await;
                     Ok(())
                 }

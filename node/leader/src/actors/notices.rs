@@ -290,7 +290,7 @@ mod tests {
         let again = told(&mut run, &book, vec![reopened]);
         assert!(again.contains(&(Failed, String::new(), true)), "{again:?}");
         assert!(!again.iter().any(|(cause, ..)| *cause == Late), "nothing is expected of a run that is being repaired");
-        let attention = || EventKind::AttentionRequested { cause: AttentionCause::Hold, step: None, failure: None };
+        let attention = || EventKind::AttentionRequested { cause: AttentionCause::Hold, step: None, failure: None, amends: false };
         assert_eq!(told(&mut run, &book, vec![attention()]), [(NeedsAttention, String::new(), false)]);
     }
 

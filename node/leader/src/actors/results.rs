@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(first(&running, &ended(RunStatus::Failed)), Some(RunResult::Bad));
         assert_eq!(first(&running, &ended(RunStatus::Terminated)), Some(RunResult::Bad));
         assert_eq!(first(&running, &ended(RunStatus::Cancelled)), None);
-        let held = EventKind::AttentionRequested { cause: AttentionCause::Hold, step: None, failure: None };
+        let held = EventKind::AttentionRequested { cause: AttentionCause::Hold, step: None, failure: None, amends: false };
         assert_eq!(first(&running, &Event { time: Timestamp(1), kind: held.clone() }), Some(RunResult::Bad));
 
         let repaired = RunHead { generation: 1, ..running.clone() };

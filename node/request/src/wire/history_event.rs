@@ -225,7 +225,7 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.principal = Some(principal(who));
             wire.reason = reason.clone();
         }
-        EventKind::AttentionRequested { cause, step, failure: why } => {
+        EventKind::AttentionRequested { cause, step, failure: why, .. } => {
             wire.r#type = EventType::AttentionRequested.into();
             wire.step = step.as_ref().map(StepId::to_string).unwrap_or_default();
             wire.outcome = attention_cause(*cause).to_owned();

@@ -360,6 +360,8 @@ pub enum EventKind {
         step: Option<StepId>,
         /// The failure because of which the run needs attention, if any.
         failure: Option<Failure>,
+        /// Only the reason of the last request changes: the steps of `on_attention` don't begin again. Since format 6.
+        amends: bool,
     },
     /// Somebody repairs the run. The events after this one say what changes.
     Repaired {

@@ -462,8 +462,8 @@ fn life_events() -> Vec<BoxedStrategy<EventKind>> {
         (principal(), text()).prop_map(|(principal, reason)| EventKind::RunResumed { principal, reason }).boxed(),
         step_id().prop_map(|step| EventKind::NoReturnBound { step }).boxed(),
         step_id().prop_map(|step| EventKind::NoReturnLifted { step }).boxed(),
-        (attention_cause(), option::of(step_id()), option::of(failure()))
-            .prop_map(|(cause, step, failure)| EventKind::AttentionRequested { cause, step, failure })
+        (attention_cause(), option::of(step_id()), option::of(failure()), any::<bool>())
+            .prop_map(|(cause, step, failure, amends)| EventKind::AttentionRequested { cause, step, failure, amends })
             .boxed(),
         (repair, option::of(step_id()), principal(), text(), any::<bool>(), option::of(failure_key().prop_map(Box::new)))
             .prop_map(|(repair, step, principal, reason, overrides, addresses)| EventKind::Repaired {

@@ -335,6 +335,7 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
                 cause: AttentionCause::CompensationFailed,
                 step: Some("shift:compensate".into()),
                 failure: Some(failure()),
+                amends: false,
             },
         ),
         (

@@ -105,7 +105,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     pub(super) fn ask_for_attention(&mut self, cause: AttentionCause, step: Option<StepId>, failure: Option<Failure>) {
         if self.draft.head().status != RunStatus::NeedsAttention {
-            self.push(EventKind::AttentionRequested { cause, step, failure });
+            self.push(EventKind::AttentionRequested { cause, step, failure, amends: false });
         }
     }
 

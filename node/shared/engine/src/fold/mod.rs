@@ -195,7 +195,9 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             head.no_return = head.no_return.saturating_sub(1);
             state.step(step)?.no_return = false;
         }
-        EventKind::AttentionRequested { cause, step, failure } => run::attention_requested(head, event.time, *cause, step, failure),
+        EventKind::AttentionRequested { cause, step, failure, amends } => {
+            run::attention_requested(head, event.time, *cause, step, failure, *amends)
+        }
         EventKind::Repaired { repair, step, principal, reason, addresses, overrides: _ } => {
             run::repaired(head, *repair, step);
             if let Some(failure) = addresses {

@@ -87,9 +87,10 @@ pub(super) fn attention_requested(
     cause: AttentionCause,
     step: &Option<StepId>,
     failure: &Option<Failure>,
+    amends: bool,
 ) {
     head.status = RunStatus::NeedsAttention;
-    head.attentions += 1;
+    head.attentions += u32::from(!amends);
     head.attention = Some(Attention { cause, step: step.clone(), failure: failure.clone(), since: time });
     head.deadline = None;
     head.compensation_deadline = None;

@@ -112,9 +112,9 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::RunResumed { principal, reason } => format!("run resumed by {} because: {reason}", principal.subject),
         EventKind::NoReturnBound { step } => format!("{step} is a point of no return"),
         EventKind::NoReturnLifted { step } => format!("{step} is no point of no return any more"),
-        EventKind::AttentionRequested { cause, step, failure } => {
+        EventKind::AttentionRequested { cause, step, failure, amends } => {
             let step = step.as_ref().map(|step| format!(" at {step}")).unwrap_or_default();
-            format!("run needs attention: {cause:?}{step}{}", self::failure(failure.as_ref()))
+            format!("run needs attention: {cause:?}{step}{}{}", self::failure(failure.as_ref()), flag(*amends, "amended"))
         }
         EventKind::Repaired { repair, step, principal, reason, overrides, addresses: _ } => {
             let step = step.as_ref().map(|step| format!(" {step}")).unwrap_or_default();

@@ -174,6 +174,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             cause: attention_cause_from_proto(event.cause)?,
             step: optional_step(event.step),
             failure: event.failure.map(failure_from_proto),
+            amends: event.amends,
         },
         Kind::Repaired(event) => EventKind::Repaired {
             repair: repair_from_proto(event.repair)?,

@@ -176,10 +176,11 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         }
         EventKind::NoReturnBound { step } => Kind::NoReturnBound(log::NoReturnBound { step: text(step) }),
         EventKind::NoReturnLifted { step } => Kind::NoReturnLifted(log::NoReturnLifted { step: text(step) }),
-        EventKind::AttentionRequested { cause, step, failure } => Kind::AttentionRequested(log::AttentionRequested {
+        EventKind::AttentionRequested { cause, step, failure, amends } => Kind::AttentionRequested(log::AttentionRequested {
             cause: attention_cause_to_proto(*cause).into(),
             step: optional_text(step),
             failure: failure.as_ref().map(failure_to_proto),
+            amends: *amends,
         }),
         EventKind::Repaired { repair, step, principal, reason, overrides, addresses } => Kind::Repaired(log::Repaired {
             repair: repair_to_proto(*repair).into(),

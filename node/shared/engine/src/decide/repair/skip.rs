@@ -86,8 +86,9 @@ impl<'d> Decider<'_, 'd, '_> {
         // A new request begins the steps of `on_attention` anew, which would orphan those that are open.
         let plan = self.draft.run.plan();
         let is_open = |step: &crate::PlannedStep| self.draft.entry(&step.id).is_some_and(|state| state.status.is_open());
-        if !plan.on_attention.iter().map(|&index| &plan.steps[index]).any(is_open) {
-            self.push(EventKind::AttentionRequested { cause: attention.cause, step: attention.step, failure });
+        let amends = plan.on_attention.iter().map(|&index| &plan.steps[index]).any(is_open);
+        if !amends || self.context.format >= 6 {
+            self.push(EventKind::AttentionRequested { cause: attention.cause, step: attention.step, failure, amends });
         }
         true
     }
