@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use quorus_engine::KindName;
+use quorus_engine::{KindName, RoleName};
 use quorus_sdk::v1::{PlanWorkflowResponse, PlannedStep};
 
 use crate::output::text::cut;
@@ -64,12 +64,13 @@ impl<'p> Scopes<'p> {
     /// Splits the steps of a container into sections. Only the top level has several: the body,
     /// `finally` and `on_attention`.
     fn sections(&self, scope: &str) -> Vec<(&'static str, Vec<&'p PlannedStep>)> {
-        let of = |role: &str| self.steps(scope).iter().copied().filter(|step| step.role == role).collect::<Vec<_>>();
-        let body = self.steps(scope).iter().copied().filter(|step| !matches!(step.role.as_str(), "finally" | "on_attention")).collect();
+        let of = |role: RoleName| (role.name(), self.steps(scope).iter().copied().filter(|step| step.role == role).collect::<Vec<_>>());
+        let body =
+            self.steps(scope).iter().copied().filter(|step| step.role != RoleName::Finally && step.role != RoleName::OnAttention).collect();
         if !scope.is_empty() {
             return vec![("", self.steps(scope).to_vec())];
         }
-        let sections = [("", body), ("finally", of("finally")), ("on_attention", of("on_attention"))];
+        let sections = [("", body), of(RoleName::Finally), of(RoleName::OnAttention)];
         sections.into_iter().filter(|(_, steps)| !steps.is_empty()).collect()
     }
 
@@ -96,8 +97,8 @@ impl<'p> Scopes<'p> {
             }
         }
         for step in self.derived() {
-            let label = if step.role == "guard" { "guards" } else { "undone by" };
-            let (from, to) = if step.role == "guard" { (&step.step, &step.of) } else { (&step.of, &step.step) };
+            let label = if step.role == RoleName::Guard { "guards" } else { "undone by" };
+            let (from, to) = if step.role == RoleName::Guard { (&step.step, &step.of) } else { (&step.of, &step.step) };
             let _ = writeln!(text, "  {} -. {label} .-> {}", mermaid_id(from), mermaid_id(to));
         }
         text.push_str("  classDef critical stroke-width:3px\n  classDef derived stroke-dasharray:5 5\n");
@@ -151,7 +152,7 @@ impl<'p> Scopes<'p> {
             self.dot_edge(&mut text, need, step, bold);
         }
         for step in self.derived() {
-            if step.role == "guard" {
+            if step.role == RoleName::Guard {
                 self.dot_edge(&mut text, &step.step, &step.of, "style=dotted, label=\"guards\"");
             } else {
                 self.dot_edge(&mut text, &step.of, &step.step, "style=dashed, constraint=false, label=\"undone by\"");
@@ -242,7 +243,7 @@ impl<'p> Scopes<'p> {
                 indent.push_str(if last_section { "   " } else { "|  " });
             }
             // Compensations are shown in the line of the step that they undo.
-            let shown: Vec<_> = steps.iter().filter(|step| step.role != "compensation").collect();
+            let shown: Vec<_> = steps.iter().filter(|step| step.role != RoleName::Compensation).collect();
             for (index, step) in shown.iter().enumerate() {
                 let last = index + 1 == shown.len() && (!section.is_empty() || count == 0);
                 let branch = if last { "`-" } else { "|-" };
@@ -262,7 +263,7 @@ impl<'p> Scopes<'p> {
         if !step.needs.is_empty() {
             let _ = write!(what, "  <- {}", step.needs.join(", "));
         }
-        let undo = self.derived().find(|derived| derived.role == "compensation" && derived.of == step.step);
+        let undo = self.derived().find(|derived| derived.role == RoleName::Compensation && derived.of == step.step);
         if let Some(undo) = undo {
             let _ = write!(what, "  (undone by {})", kind(undo));
         }
@@ -270,7 +271,7 @@ impl<'p> Scopes<'p> {
     }
 
     fn lines(&self, step: &PlannedStep) -> Vec<String> {
-        let name = if step.role == "compensation" { format!("undo {}", step.of) } else { step.step.clone() };
+        let name = if step.role == RoleName::Compensation { format!("undo {}", step.of) } else { step.step.clone() };
         let mut lines = vec![name, kind(step)];
         if !step.condition.is_empty() {
             lines.push(format!("if {}", cut(&step.condition, CONDITION_CHARS)));

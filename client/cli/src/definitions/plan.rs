@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
+use quorus_engine::RoleName;
 use quorus_language::{Diagnostic, Loaded, format_duration, render_all};
 use quorus_sdk::v1::{self, PlanWorkflowResponse, PlannedStep, plan_workflow_request::Definition};
 
@@ -51,7 +52,7 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
         globals,
         || render::value(&plan),
         || {
-            let flat = plan.steps.iter().all(|step| step.parent.is_empty() && matches!(step.role.as_str(), "" | "body"));
+            let flat = plan.steps.iter().all(|step| step.parent.is_empty() && (step.role.is_empty() || step.role == RoleName::Body));
             let shape = if flat { levels(&name, &plan) } else { graph::draw(Graph::Ascii, &format!("workflow {name}"), &plan) };
             format!("{shape}\n{}", policies(&plan)).trim_end().to_owned() + "\n"
         },

@@ -1,6 +1,7 @@
 //! `quorus deadletters`: lists failures that need a decision by a person, and settles them.
 
 use clap::Subcommand;
+use quorus_engine::DeadLetterCause;
 use quorus_sdk::{Client, v1};
 use serde_json::json;
 
@@ -124,7 +125,7 @@ async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
     if more {
         return Err(Failure::usage(format!("more than {ITEMS_MAX} dead letters are found; narrow the filter")));
     }
-    let letters: Vec<_> = letters.into_iter().filter(|letter| letter.cause == "item_failed").collect();
+    let letters: Vec<_> = letters.into_iter().filter(|letter| letter.cause == DeadLetterCause::ItemFailed).collect();
     if letters.is_empty() {
         term::remark(globals, &format!("no items to redrive in namespace {}", client.options().namespace));
     }

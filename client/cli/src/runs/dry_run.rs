@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use quorus_engine::failed_step;
+use quorus_engine::{SkipCause, failed_step, why_stopped_at};
 use quorus_sdk::{
     Client,
     v1::{self, EventType, HistoryEvent, StepStatus},
@@ -117,18 +117,18 @@ impl Entry {
     fn of_end(step: String, event: &HistoryEvent, was_attempted: bool) -> Option<Self> {
         let status = step_status(event.step_status());
         let why = event.failure.as_ref().map(|cause| format!(": {}", failure(Some(cause)))).unwrap_or_default();
-        let entry = match (event.step_status(), event.outcome.as_str(), &event.failure) {
-            (StepStatus::Skipped, "dry_run", _) => {
+        let entry = match (event.step_status(), SkipCause::from_name(&event.outcome), &event.failure) {
+            (StepStatus::Skipped, Some(SkipCause::DryRun), _) => {
                 let output = event.payload.as_ref()?;
                 let Would { action, input } = would(output);
                 Self { input, would: serde_json::from_slice(&output.data).unwrap_or_default(), ..Self::new(step, "would", action) }
             }
-            (StepStatus::Skipped, "dry_run_stop", None) => Self::new(step, "not_reached", "not reached".to_owned()),
-            (StepStatus::Skipped, "dry_run_stop", Some(cause)) => {
-                let lacks = cause.message.strip_prefix(&format!("step {}: ", event.step))?;
+            (StepStatus::Skipped, Some(SkipCause::DryRunStop), None) => Self::new(step, "not_reached", "not reached".to_owned()),
+            (StepStatus::Skipped, Some(SkipCause::DryRunStop), Some(cause)) => {
+                let lacks = why_stopped_at(&event.step, &cause.message)?;
                 Self::new(step, "stopped", format!("the dry run stops here: {lacks}"))
             }
-            (StepStatus::Skipped, cause, _) => Self::new(step, "skipped", format!("skipped because of {cause}")),
+            (StepStatus::Skipped, ..) => Self::new(step, "skipped", format!("skipped because of {}", event.outcome)),
             _ if was_attempted => Self::new(step, "executed", format!("executed, {status}{why}")),
             (StepStatus::Failed, _, Some(cause)) if failed_step(&cause.message).is_none() => {
                 Self::new(step, "failed", format!("failed{why}"))

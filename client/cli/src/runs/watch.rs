@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorus_engine::{PolicyMode, PolicyVerdict};
 use quorus_sdk::{
     Client, Error, RunWatch, exit_code,
     v1::{ExplainRunRequest, ExplainRunResponse, PolicyViolation, Run, RunStatus, StepStatus, WatchRunRequest, WatchRunResponse},
@@ -149,7 +150,9 @@ async fn show_events<F: Future<Output = Vec<String>>>(
 
 /// Prints the violations of policies with `mode: warn`. `subject` is what has violated them.
 pub(crate) fn warn_of_policies(globals: &Globals, subject: &str, violations: &[PolicyViolation]) {
-    for violation in violations.iter().filter(|violation| violation.mode == "warn" && violation.verdict == "violated") {
+    for violation in
+        violations.iter().filter(|violation| violation.mode == PolicyMode::Warn && violation.verdict == PolicyVerdict::Violated)
+    {
         term::remark(globals, &format!("warning: {subject} {}", quorus_text::violation(violation)));
     }
 }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
-use quorus_node_request::wire::to_proto::{failure, payload, phase_name, principal, run_status, skip_cause, step_status, time};
+use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, RunStatus, SkipCause, StepId, StepState, StepStatus};
+use quorus_node_request::wire::to_proto::{failure, payload, principal, run_status, step_status, time};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_views::states::scope_compensation;
@@ -125,7 +125,7 @@ impl StepsView<'_> {
         if let Some((container, _)) = id.as_item() {
             let state = self.run.steps.get(id)?;
             // An item has no compensation of its own. The steps in it have.
-            let phase = state.scope.as_ref().map_or("", |scope| phase_name(scope.phase));
+            let phase = state.scope.as_ref().map_or("", |scope| scope.phase.name());
             let compensation = scope_compensation(step_status(state.status), phase).into();
             return Some(v1::StepState { parent: container.to_string(), compensation, ..self.entry(id, "item", Some(state)) });
         }
@@ -165,7 +165,7 @@ impl StepsView<'_> {
                 started: items.started,
                 succeeded: items.succeeded,
                 failed: items.failed,
-                phase: phase_name(scope.phase).to_owned(),
+                phase: scope.phase.name().to_owned(),
             });
         }
         wire
@@ -192,7 +192,7 @@ impl StepsView<'_> {
             worker: state.worker.as_ref().map(|worker| worker.name.clone()).unwrap_or_default(),
             output: state.output.as_ref().map(payload),
             failure: state.failure.as_ref().map(failure),
-            skip_cause: state.skip.map(skip_cause).unwrap_or_default().to_owned(),
+            skip_cause: state.skip.map(SkipCause::name).unwrap_or_default().to_owned(),
             checkpoint: state.checkpoint.as_ref().map(payload),
             preemptions: state.preemptions,
             generation: state.generation,

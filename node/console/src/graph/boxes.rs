@@ -1,7 +1,7 @@
 //! The markup of the boxes. `graph-draw.js` reads their `data-` attributes.
 
 use maud::{Markup, html};
-use quorus_engine::KindName;
+use quorus_engine::{KindName, RoleName};
 use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
 use quorus_text as text;
 use quorus_views::states::Settled;
@@ -13,7 +13,8 @@ use crate::{
 };
 
 /// The roles whose steps have a frame of their own, and the time at which they are executed.
-const FRAMES: [(&str, &str); 2] = [("finally", "at the end of the run"), ("on_attention", "when the run needs attention")];
+const FRAMES: [(RoleName, &str); 2] =
+    [(RoleName::Finally, "at the end of the run"), (RoleName::OnAttention, "when the run needs attention")];
 /// The longest condition or failure in the tooltip of a box, in characters.
 const DETAIL_MAX: usize = 160;
 
@@ -78,14 +79,14 @@ impl<'d> Drawing<'d> {
 
     pub(super) fn all(&self) -> Markup {
         let instance = if self.run.is_some() { Instance::One("") } else { Instance::Planned };
-        let with_role = |role: &str| html! { @for step in self.outline.members("").iter().filter(|step| step.role == role) { (self.step(step, instance)) } };
+        let with_role = |role: RoleName| html! { @for step in self.outline.members("").iter().filter(|step| step.role == role) { (self.step(step, instance)) } };
         html! {
-            (with_role("body"))
+            (with_role(RoleName::Body))
             @for (role, time) in FRAMES {
                 @let boxes = with_role(role);
                 @if !boxes.0.is_empty() {
-                    div class="graph-box graph-frame" data-box={ ":" (role) } data-apart {
-                        div class="graph-caption" { b { (role) } " " (time) }
+                    div class="graph-box graph-frame" data-box={ ":" (role.name()) } data-apart {
+                        div class="graph-caption" { b { (role.name()) } " " (time) }
                         div class="graph-scope" { (boxes) }
                     }
                 }
@@ -134,7 +135,7 @@ impl<'d> Drawing<'d> {
         let attempts = state.map_or(0, quorus_text::tries);
         let content = html! {
             (look.as_ref().map_or_else(|| icon(symbol(&step.kind)), |look| look.tone.icon()))
-            b { (if step.role == "guard" { "guard" } else { &step.step }) }
+            b { (if step.role == RoleName::Guard { "guard" } else { &step.step }) }
             span class="graph-time" {
                 @if let Some(state) = state { (duration(state.started_at.or(state.ready_at).as_ref(), state.ended_at.as_ref())) }
             }

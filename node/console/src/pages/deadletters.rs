@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
+use quorus_engine::DeadLetterCause;
 use quorus_node_request::wire::room::is_item;
 use quorus_proto::v1::{self, DeadLetter};
 use quorus_text as text;
@@ -233,13 +234,13 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: &WhyNot,
 }
 
 fn cause(letter: &DeadLetter) -> &str {
-    match letter.cause.as_str() {
-        "hold" => "held after a failure",
-        "no_return" => "past a point of no return",
-        "compensation_failed" => "compensation failed",
-        "compensation_timeout" => "compensation timed out",
-        "item_failed" => "item failed",
-        other => other,
+    match DeadLetterCause::from_name(&letter.cause) {
+        Some(DeadLetterCause::Hold) => "held after a failure",
+        Some(DeadLetterCause::NoReturn) => "past a point of no return",
+        Some(DeadLetterCause::CompensationFailed) => "compensation failed",
+        Some(DeadLetterCause::CompensationTimeout) => "compensation timed out",
+        Some(DeadLetterCause::ItemFailed) => "item failed",
+        None => &letter.cause,
     }
 }
 

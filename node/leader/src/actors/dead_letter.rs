@@ -3,7 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_engine::{AttentionCause, Failure, OnItemFailure, Plan, PlannedKind, RunStatus, StepId, StepState, StepStatus, Timestamp};
+use quorus_engine::{
+    AttentionCause, DeadLetterCause, Failure, OnItemFailure, Plan, PlannedKind, RunStatus, StepId, StepState, StepStatus, Timestamp,
+};
 use quorus_node_base::observe::names;
 use quorus_node_state::store::{RunPlace, RunSummary, ShardStore, StoreError, digest};
 
@@ -39,13 +41,13 @@ impl DeadLetter {
             let needs = run.head.status == RunStatus::NeedsAttention;
             let Some(attention) = run.head.attention.clone().filter(|_| needs) else { return Ok(None) };
             let cause = match attention.cause {
-                AttentionCause::Hold => "hold",
-                AttentionCause::NoReturn => "no_return",
-                AttentionCause::CompensationFailed => "compensation_failed",
-                AttentionCause::CompensationTimeout => "compensation_timeout",
+                AttentionCause::Hold => DeadLetterCause::Hold,
+                AttentionCause::NoReturn => DeadLetterCause::NoReturn,
+                AttentionCause::CompensationFailed => DeadLetterCause::CompensationFailed,
+                AttentionCause::CompensationTimeout => DeadLetterCause::CompensationTimeout,
             };
             let failure = attention.failure.or_else(|| run.head.failure.clone());
-            return Ok(Some(Self { run, step: attention.step, cause, failure, since: attention.since }));
+            return Ok(Some(Self { run, step: attention.step, cause: cause.name(), failure, since: attention.since }));
         };
         // An operator terminated the run, which settles its failed items, too.
         if run.head.status == RunStatus::Terminated {
@@ -62,7 +64,7 @@ impl DeadLetter {
             return Ok(None);
         }
         let since = state.ended_at.unwrap_or(run.head.started_at);
-        Ok(Some(Self { run, step: Some(item.clone()), cause: "item_failed", failure: state.failure, since }))
+        Ok(Some(Self { run, step: Some(item.clone()), cause: DeadLetterCause::ItemFailed.name(), failure: state.failure, since }))
     }
 }
 

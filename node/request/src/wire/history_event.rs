@@ -1,9 +1,9 @@
 //! Converts history events to messages for clients.
 
-use quorus_engine::{AttentionCause, Event, EventKind, Outcome, StepId};
+use quorus_engine::{Event, EventKind, Outcome, SkipCause, StepId};
 use quorus_proto::v1::{self, EventType};
 
-use super::to_proto::{failure, payload, phase_name, principal, run_status, skip_cause, step_status, time};
+use super::to_proto::{failure, payload, principal, run_status, step_status, time};
 
 /// Converts an event of a run's history for the API.
 pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
@@ -65,7 +65,7 @@ pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
             wire.step_status = step_status(*status).into();
             wire.payload = output.as_ref().map(payload);
             wire.failure = cause.as_ref().map(failure);
-            wire.outcome = skip.map(skip_cause).unwrap_or_default().to_owned();
+            wire.outcome = skip.map(SkipCause::name).unwrap_or_default().to_owned();
             wire.handled = *handled;
         }
         EventKind::RunFailing { failure: cause } => {
@@ -106,7 +106,7 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         EventKind::PhaseChanged { scope, phase, failure: cause, deadline } => {
             wire.r#type = EventType::PhaseChanged.into();
             wire.step = scope.as_ref().map(StepId::to_string).unwrap_or_default();
-            wire.phase = phase_name(*phase).to_owned();
+            wire.phase = phase.name().to_owned();
             wire.failure = cause.as_ref().map(failure);
             wire.due_at = deadline.map(time);
         }
@@ -228,7 +228,7 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         EventKind::AttentionRequested { cause, step, failure: why, .. } => {
             wire.r#type = EventType::AttentionRequested.into();
             wire.step = step.as_ref().map(StepId::to_string).unwrap_or_default();
-            wire.outcome = attention_cause(*cause).to_owned();
+            wire.outcome = cause.name().to_owned();
             wire.failure = why.as_ref().map(failure);
             wire.run_status = v1::RunStatus::NeedsAttention.into();
         }
@@ -242,7 +242,7 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         }
         EventKind::RunReopened { phase, deadline, .. } => {
             wire.r#type = EventType::RunReopened.into();
-            wire.phase = phase_name(*phase).to_owned();
+            wire.phase = phase.name().to_owned();
             wire.due_at = deadline.map(time);
         }
         EventKind::RunMigrated { version, .. } => {
@@ -280,16 +280,6 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         }
         // This can't happen: the callers have converted all other kinds of events.
         _ => {}
-    }
-}
-
-/// The name of the cause why a run needs attention.
-pub fn attention_cause(cause: AttentionCause) -> &'static str {
-    match cause {
-        AttentionCause::Hold => "hold",
-        AttentionCause::NoReturn => "point_of_no_return",
-        AttentionCause::CompensationFailed => "compensation_failed",
-        AttentionCause::CompensationTimeout => "compensation_timeout",
     }
 }
 

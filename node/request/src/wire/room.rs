@@ -8,6 +8,7 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use prost::Message;
+use quorus_engine::DeadLetterCause;
 use quorus_proto::{REFERENCE_ENCODING, v1};
 
 use super::{
@@ -177,7 +178,7 @@ impl Values for v1::HistoryEvent {
 
 /// True for a dead letter of an item that failed, false for one of a run that needs attention.
 pub fn is_item(letter: &v1::DeadLetter) -> bool {
-    letter.cause == "item_failed"
+    letter.cause == DeadLetterCause::ItemFailed
 }
 
 impl Values for v1::DeadLetter {

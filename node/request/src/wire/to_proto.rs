@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use prost_types::Timestamp as WireTime;
 use quorus_engine::{
-    Compensation, Failure, Parent, Payload, Phase, Principal, RecordedRepair, RunHead, RunInfo, RunStatus, SignalKey, SignalState,
-    SkipCause, StepId, StepStatus, Timestamp,
+    Compensation, Failure, Parent, Payload, Principal, RecordedRepair, RunHead, RunInfo, RunStatus, SignalKey, SignalState, StepId,
+    StepStatus, Timestamp,
 };
 use quorus_proto::{log, peer, v1};
 
@@ -71,32 +71,6 @@ pub fn run_status(status: RunStatus) -> v1::RunStatus {
 /// Converts the status of a step.
 pub fn step_status(status: StepStatus) -> v1::StepStatus {
     status.to_proto()
-}
-
-/// The name of a scope's phase in the API.
-pub fn phase_name(phase: Phase) -> &'static str {
-    match phase {
-        Phase::Forward => "running",
-        Phase::Closing => "closing",
-        Phase::Stopping => "stopping",
-        Phase::Observing => "observing",
-        Phase::Compensating => "compensating",
-        Phase::Compensated => "compensated",
-        Phase::Finally => "finally",
-        Phase::Rewinding => "rewinding",
-    }
-}
-
-/// The name of the cause why a step was skipped.
-pub fn skip_cause(cause: SkipCause) -> &'static str {
-    match cause {
-        SkipCause::If => "if",
-        SkipCause::Upstream | SkipCause::UpstreamFailure => "upstream",
-        SkipCause::RunOn => "run_on",
-        SkipCause::Operator => "operator",
-        SkipCause::DryRun => "dry_run",
-        SkipCause::DryRunStop => "dry_run_stop",
-    }
 }
 
 /// Converts a run, without its steps, input and output.

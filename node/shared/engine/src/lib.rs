@@ -56,7 +56,8 @@ pub use plan::*;
 pub use policy::*;
 pub use repairs::{FailureKey, NoteKind, RecordedRepair};
 pub use run::{
-    Audience, Captions, KeySeed, KindName, NextState, OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, Owed, Progress, Run, goes_forward, open_bytes,
+    Audience, Captions, DeadLetterCause, KeySeed, KindName, NextState, OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, Owed, Progress, RoleName, Run,
+    goes_forward, open_bytes,
 };
 pub use state::*;
 pub use usage::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorus_engine::OutcomeKind;
+use quorus_engine::{OutcomeKind, PolicyVerdict};
 use quorus_proto::v1::{EventType, HistoryEvent, PolicyViolation, RunCounts, StepStatus};
 use serde_json::Value;
 
@@ -29,7 +29,7 @@ impl EventCounter {
                 let container = event.step.strip_suffix(']').and_then(|step| step.rsplit_once('['));
                 self.counts.items += u64::from(container.is_some_and(|(container, _)| self.with_items.contains(container)));
             }
-            EventType::PolicyViolated if event.violation.as_ref().is_some_and(|violation| violation.verdict == "denied") => {
+            EventType::PolicyViolated if event.violation.as_ref().is_some_and(|violation| violation.verdict == PolicyVerdict::Denied) => {
                 self.denied = Some(event.step.clone());
             }
             EventType::StepEnded => self.counts.denied_steps += u64::from(self.denied.take_if(|step| *step == event.step).is_some()),

@@ -1,6 +1,6 @@
 //! Describes what a step that a dry run has skipped would have done.
 
-use quorus_engine::with_values_in_place;
+use quorus_engine::{KindName, with_values_in_place};
 use quorus_proto::v1::Payload;
 use serde_json::Value;
 
@@ -22,22 +22,22 @@ pub fn would(output: &Payload) -> Would {
     let mut with = told.get_mut("with").map(Value::take).unwrap_or_default();
     let field = |name: &str| told[name].as_str().unwrap_or_default();
     let mut take = |name: &str| with.as_object_mut().and_then(|with| with.remove(name)).as_ref().map(shown).unwrap_or_default();
-    let action = match field("kind") {
-        "task" => format!("would run the task {} on the queue {}", field("type"), field("queue")),
-        "http" => {
+    let action = match KindName::from_name(field("kind")) {
+        Some(KindName::Task) => format!("would run the task {} on the queue {}", field("type"), field("queue")),
+        Some(KindName::Http) => {
             let action = format!("would send {} {}", take("method"), take("url"));
             for name in SETTINGS {
                 take(name);
             }
             action
         }
-        "emit" => format!("would emit the event {}", take("type")),
-        "wait" => format!("would wait until {}", take("until")),
-        "repeat" => format!("would be repeated until {}", take("until")),
-        "signal" => format!("would wait for the signal {}", field("name")),
-        "approval" => "would wait for an approval".to_owned(),
-        "workflow" => format!("would start the workflow {}", field("name")),
-        "gate" => "would watch its group".to_owned(),
+        Some(KindName::Emit) => format!("would emit the event {}", take("type")),
+        Some(KindName::Wait) => format!("would wait until {}", take("until")),
+        Some(KindName::Repeat) => format!("would be repeated until {}", take("until")),
+        Some(KindName::Signal) => format!("would wait for the signal {}", field("name")),
+        Some(KindName::Approval) => "would wait for an approval".to_owned(),
+        Some(KindName::Workflow) => format!("would start the workflow {}", field("name")),
+        Some(KindName::Gate) => "would watch its group".to_owned(),
         // The caller may not see the value, or it is too large for the message.
         _ => format!("would be executed with {}", super::payload(output, 80)),
     };

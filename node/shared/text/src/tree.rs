@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorus_engine::RoleName;
 use quorus_proto::v1::{StepState, StepStatus};
 
 /// Suffix of the id of a compensation. The rest of the id is the step that it undoes.
@@ -51,8 +52,10 @@ fn parent_of(step: &StepState) -> &str {
 
 fn is_shown(step: &StepState) -> bool {
     let begun = !matches!(step.status(), StepStatus::Unspecified | StepStatus::Pending);
-    match step.role.as_str() {
-        "compensation" | "guard" | "on_attention" => begun && !(step.status() == StepStatus::Cancelled && step.ready_at.is_none()),
+    match RoleName::from_name(&step.role) {
+        Some(RoleName::Compensation | RoleName::Guard | RoleName::OnAttention) => {
+            begun && !(step.status() == StepStatus::Cancelled && step.ready_at.is_none())
+        }
         _ => true,
     }
 }

@@ -1,6 +1,6 @@
 //! The text of a report. Every text that people or workers have chosen passes `markdown.rs`.
 
-use quorus_engine::KindName;
+use quorus_engine::{KindName, PolicyVerdict};
 use quorus_views::states::run_status;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -134,7 +134,8 @@ fn is_intervention(event: &v1::HistoryEvent) -> bool {
 
 /// True if a person has passed an approval without it, or if an override or an exception has let something pass a policy.
 fn is_override(event: &v1::HistoryEvent) -> bool {
-    event.r#override || event.violation.as_ref().is_some_and(|violation| matches!(violation.verdict.as_str(), "overridden" | "excepted"))
+    let verdict = event.violation.as_ref().and_then(|violation| PolicyVerdict::from_name(&violation.verdict));
+    event.r#override || matches!(verdict, Some(PolicyVerdict::Overridden | PolicyVerdict::Excepted))
 }
 
 /// An event with its time and place. Events of children name their run.

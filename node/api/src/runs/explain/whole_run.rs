@@ -1,8 +1,7 @@
 //! Explains a run as a whole: why it has failed or was stopped, and what holds it back.
 
 use quorus_engine::{Plan, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, UNBOUNDED_KEY, failed_step};
-use quorus_node_request::wire::to_proto;
-use quorus_node_request::wire::{errors, history_event::attention_cause};
+use quorus_node_request::wire::{errors, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
@@ -140,7 +139,7 @@ fn of_run(context: &ServiceContext, run: &LoadedRun, name: &dyn Fn(&StepId) -> S
         // The causes name the failure of the run already.
         let other = attention.failure.as_ref().filter(|&failure| head.failure.as_ref() != Some(failure));
         let why = other.map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();
-        let what = format!("needs attention since {} ({}{step})", attention.since, attention_cause(attention.cause));
+        let what = format!("needs attention since {} ({}{step})", attention.since, attention.cause.name());
         reasons.push(Reason::new(Kind::NeedsAttention, with_reason(what, &why)));
     }
     if head.status == RunStatus::Queued

@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, StepId};
+use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, SkipCause, StepId};
 use quorus_language::has_effect;
 use quorus_proto::v1::{self, CompensationState, StepState, StepStatus};
 
@@ -128,7 +128,7 @@ impl<'r> Effects<'r> {
                     told.again.push(name);
                 }
                 // Its condition is evaluated again, and most likely has the same result.
-                _ if state.skip_cause == "if" => {}
+                _ if state.skip_cause == SkipCause::If => {}
                 _ if !has_begun(state) && (stopped_short(state) || state.ended_at.is_none() || anew.contains(&index)) => told.then.push(id),
                 _ if anew.contains(&index) => told.again.push(id),
                 _ if retried.contains(&index) && step.planned.kind.is_container() => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorus_engine::{KindName, OnItemFailure, Plan, PlannedKind, StepId};
+use quorus_engine::{KindName, OnItemFailure, Plan, PlannedKind, SkipCause, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use quorus_text as text;
 use quorus_views::states::Settled;
@@ -148,7 +148,7 @@ impl Subject<'_> {
         }
         let (id, status, possible) = (StepId::from(step.step.as_str()), step.status(), self.repairs.possible);
         let (is_item, has_failed) = (id.as_item().is_some(), status == StepStatus::Failed);
-        let is_own_work = !text::is_copied(self.run, step) && (has_begun(step) || step.skip_cause == "operator");
+        let is_own_work = !text::is_copied(self.run, step) && (has_begun(step) || step.skip_cause == SkipCause::Operator);
         let loop_succeeded = || self.run.steps.iter().any(|state| state.step == step.parent && state.status() == StepStatus::Succeeded);
         // The page of a step stands for its compensation, too.
         let undo = id.compensation();

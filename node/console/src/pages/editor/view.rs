@@ -1,6 +1,7 @@
 //! The markup of the editor: the text at the left, and what follows from it at the right.
 
 use maud::{Markup, html};
+use quorus_engine::RoleName;
 use quorus_language::Diagnostic;
 use quorus_language::applying::Definition;
 use quorus_proto::REASON_CHARS_MAX;
@@ -76,7 +77,7 @@ fn findings(checked: &Checked) -> Markup {
     let (all, mistakes) = (checked.diagnostics.len(), checked.mistakes());
     // The graph shows a compensation inside of its step.
     let planned = || checked.plans.iter().flat_map(|(_, steps)| steps);
-    let compensations = planned().filter(|step| step.role == "compensation").count();
+    let compensations = planned().filter(|step| step.role == RoleName::Compensation).count();
     let others = checked.definitions.len() - checked.plans.len();
     let mut parts = Vec::new();
     if mistakes == 0 {

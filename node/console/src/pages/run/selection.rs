@@ -1,6 +1,6 @@
 //! Decides which step the panel shows, and reads it.
 
-use quorus_engine::{KindName, StepId};
+use quorus_engine::{KindName, RoleName, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use quorus_views::states::asks_people;
 use tonic::{Code, Status};
@@ -15,7 +15,7 @@ use crate::visitor::Visitor;
 /// The step that a visitor most likely wants to see: one that has failed, else one that waits or is executed, else the
 /// last one.
 pub(super) fn default(run: &v1::Run) -> Option<&StepState> {
-    let is_stuck = |step: &&StepState| step.role == "compensation" && step.status() == StepStatus::Failed;
+    let is_stuck = |step: &&StepState| step.role == RoleName::Compensation && step.status() == StepStatus::Failed;
     let stuck = run.steps.iter().filter(|_| run.status() == RunStatus::NeedsAttention).find(is_stuck);
     let urgency = |step: &&StepState| match step.status() {
         _ if asks_people(step) => 0,

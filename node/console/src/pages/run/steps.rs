@@ -1,7 +1,7 @@
 //! The tab with the steps of a run: a table in the order of the plan.
 
 use maud::{Markup, html};
-use quorus_engine::KindName;
+use quorus_engine::{KindName, SkipCause};
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_text::{self as text, tree};
 use quorus_views::states::{Items, Settled};
@@ -121,24 +121,24 @@ pub(super) fn message(step: &StepState, failure: &v1::Failure) -> String {
 
 /// The reason why a step was skipped, in words.
 pub(super) fn why_skipped(step: &StepState) -> Option<String> {
-    let why = match step.skip_cause.as_str() {
+    let why = match SkipCause::from_name(&step.skip_cause) {
         _ if step.status() != StepStatus::Skipped => return None,
         _ if is_described(step) => return step.output.as_ref().map(|output| text::cut(&text::would(output).action, 200)),
-        "" => return None,
-        "if" => "its condition was false",
-        "upstream" => "a step that it needs did not succeed",
-        "run_on" => "nothing failed",
-        "operator" => "a person has skipped it",
-        "dry_run" => "its output is not known in a dry run",
-        "dry_run_stop" => "the dry run stopped before it",
-        other => other,
+        None if step.skip_cause.is_empty() => return None,
+        Some(SkipCause::If) => "its condition was false",
+        Some(SkipCause::Upstream | SkipCause::UpstreamFailure) => "a step that it needs did not succeed",
+        Some(SkipCause::RunOn) => "nothing failed",
+        Some(SkipCause::Operator) => "a person has skipped it",
+        Some(SkipCause::DryRun) => "its output is not known in a dry run",
+        Some(SkipCause::DryRunStop) => "the dry run stopped before it",
+        None => step.skip_cause.as_str(),
     };
     Some(why.to_owned())
 }
 
 /// True if a dry run has skipped the step, and its output describes what it would have done.
 pub(super) fn is_described(step: &StepState) -> bool {
-    step.skip_cause == "dry_run" && step.output.is_some()
+    step.skip_cause == SkipCause::DryRun && step.output.is_some()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Says in one sentence what has happened to a run, and adds what else the cluster knows about it.
 
 use maud::{Markup, html};
-use quorus_engine::{KindName, failed_step, message_of_child};
+use quorus_engine::{KindName, RoleName, failed_step, message_of_child};
 use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
 use quorus_text as text;
 use quorus_views::states::{Items, asks_people};
@@ -37,7 +37,9 @@ pub(super) fn tolerant_loops(run: &v1::Run) -> impl Iterator<Item = &StepState> 
 pub(super) fn active(run: &v1::Run) -> impl Iterator<Item = &StepState> {
     use StepStatus::{Awaiting, BackingOff, Leased, Queued, Running, Waiting};
     let is_open = |step: &StepState| matches!(step.status(), Awaiting | BackingOff | Leased | Queued | Running | Waiting);
-    run.steps.iter().filter(move |step| is_open(step) && step.kind != KindName::Group && step.role != "guard" && !step.step.contains('['))
+    run.steps
+        .iter()
+        .filter(move |step| is_open(step) && step.kind != KindName::Group && step.role != RoleName::Guard && !step.step.contains('['))
 }
 
 /// The reasons in an explanation. A leader of an older version sends only their sentences.

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
-use quorus_engine::KindName;
+use quorus_engine::{KindName, RoleName};
 use quorus_proto::v1::{self, PlannedStep, Run, StepState, StepStatus};
 use quorus_text as text;
 use tonic::{Request, Status, metadata::MetadataValue};
@@ -149,7 +149,7 @@ fn state<'c>(column: &'c Column<'_>, step: &PlannedStep) -> Option<&'c StepState
 
 /// The steps that have a row, and how many more there are. The row of a loop stands for the steps in it.
 fn rows<'p>(plan: &'p [PlannedStep], columns: &[Column<'_>]) -> (Vec<&'p PlannedStep>, usize) {
-    let is_own = |step: &&PlannedStep| matches!(step.role.as_str(), "body" | "finally");
+    let is_own = |step: &&PlannedStep| step.role == RoleName::Body || step.role == RoleName::Finally;
     let mut rows: Vec<_> = plan.iter().filter(is_own).filter(|step| columns.iter().any(|column| state(column, step).is_some())).collect();
     let left_out = rows.len().saturating_sub(ROWS_MAX);
     let mut by_failure = rows.clone();

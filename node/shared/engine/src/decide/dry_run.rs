@@ -104,8 +104,7 @@ impl<'d> Decider<'_, 'd, '_> {
         if matches!(instance.step.role, Role::Guard { .. }) {
             return self.skip_in_dry_run(instance, None);
         }
-        let message = format!("step {}: {}", instance.id, failure.message);
-        self.end_stopped(instance, Some(Failure { message, ..failure }));
+        self.end_stopped(instance, Some(failure.stopping_at(&instance.id)));
     }
 
     /// Ends a step at which the dry run does not continue. `cause` is `None` if it has stopped before the step.

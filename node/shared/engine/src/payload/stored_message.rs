@@ -23,6 +23,16 @@ impl Failure {
     pub(crate) fn of_step(self, step: &StepId) -> Self {
         Self { message: format!("{STEP}{step}{FAILED}{}", self.message), details: None, ..self }
     }
+
+    /// Names the step at which a dry run stops.
+    pub(crate) fn stopping_at(self, step: &StepId) -> Self {
+        Self { message: format!("{STEP}{step}: {}", self.message), ..self }
+    }
+}
+
+/// Why a dry run has stopped at this step. `None` if the message is about another step, such as one inside of it.
+pub fn why_stopped_at<'m>(step: &str, message: &'m str) -> Option<&'m str> {
+    message.strip_prefix(STEP)?.strip_prefix(step)?.strip_prefix(": ")
 }
 
 /// Splits the message of a run's failure into the innermost step that failed, and the message of that step. `None` if

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::expr::{Expression, Root, Template};
 use crate::plan::Problem;
-use crate::{Budget, ErrorMatch, Expect, KindName, Millis, OnConflict, OnFailure, OnItemFailure, OnParentClose, RunOn, StepId};
+use crate::{Budget, ErrorMatch, Expect, KindName, Millis, OnConflict, OnFailure, OnItemFailure, OnParentClose, RoleName, RunOn, StepId};
 
 use super::{PlannedTask, RetryPolicy};
 
@@ -213,11 +213,11 @@ impl Role {
     /// The name of the role that users see.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Body => "body",
-            Self::Finally => "finally",
-            Self::OnAttention => "on_attention",
-            Self::Compensation { .. } => "compensation",
-            Self::Guard { .. } => "guard",
+            Self::Body => RoleName::Body.name(),
+            Self::Finally => RoleName::Finally.name(),
+            Self::OnAttention => RoleName::OnAttention.name(),
+            Self::Compensation { .. } => RoleName::Compensation.name(),
+            Self::Guard { .. } => RoleName::Guard.name(),
         }
     }
 }

@@ -47,17 +47,6 @@ pub enum PolicyMode {
     Enforce,
 }
 
-impl PolicyMode {
-    /// The name of the mode in definitions.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::DryRun => "dry_run",
-            Self::Warn => "warn",
-            Self::Enforce => "enforce",
-        }
-    }
-}
-
 /// Lets violations of a policy pass for some time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyOverride {

@@ -24,18 +24,6 @@ pub enum PolicyVerdict {
     Overridden,
 }
 
-impl PolicyVerdict {
-    /// The name of the verdict that users see.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Violated => "violated",
-            Self::Denied => "denied",
-            Self::Excepted => "excepted",
-            Self::Overridden => "overridden",
-        }
-    }
-}
-
 /// A subject did not meet the requirement of a policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyViolation {

@@ -30,7 +30,7 @@ pub use instance::goes_forward;
 pub(crate) use instance::{Instance, ScopeId, ancestors, downstream, entry_at, in_scope, steps_total};
 pub(crate) use joins::{Verdict, verdict};
 pub use keys::KeySeed;
-pub use names::KindName;
+pub use names::{DeadLetterCause, KindName, RoleName};
 pub use owed::Owed;
 pub use sizes::{OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, open_bytes};
 pub use state::{Progress, Run};

@@ -11,7 +11,7 @@ mod outline;
 mod repairs;
 mod rollback;
 
-use quorus_engine::KindName;
+use quorus_engine::{KindName, RoleName};
 use quorus_proto::v1::{Run, RunStatus, StepState, StepStatus};
 use quorus_text as text;
 
@@ -56,7 +56,7 @@ pub fn of_step(state: &StepState, rollback: Rollback) -> String {
         (_, _, Some(words)) => words.to_owned(),
         (StepStatus::Cancelled, ..) if !has_begun(state) => "not executed".to_owned(),
         // A guard never succeeds. It is stopped when the steps of its group have ended.
-        (StepStatus::Cancelled, ..) if state.role == "guard" => "stopped".to_owned(),
+        (StepStatus::Cancelled, ..) if state.role == RoleName::Guard => "stopped".to_owned(),
         (status, ..) => step_status(status, &state.kind),
     }
 }

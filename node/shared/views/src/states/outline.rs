@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_engine::{KindName, StepId};
+use quorus_engine::{KindName, RoleName, StepId};
 use quorus_proto::v1::{PlannedStep, Run, Workflow};
 
 /// The part of its workflow that a run executes. The run of a redrive executes only the loop of its item.
@@ -36,7 +36,7 @@ impl<'p> Outline<'p> {
     /// Arranges the steps of a plan.
     pub fn new(steps: &'p [PlannedStep]) -> Self {
         let mut members: BTreeMap<&str, Vec<&PlannedStep>> = BTreeMap::new();
-        for step in steps.iter().filter(|step| step.role != "compensation") {
+        for step in steps.iter().filter(|step| step.role != RoleName::Compensation) {
             members.entry(container_of(step)).or_default().push(step);
         }
         let by_id: BTreeMap<&str, &PlannedStep> = steps.iter().map(|step| (step.step.as_str(), step)).collect();
@@ -95,5 +95,5 @@ impl<'p> Outline<'p> {
 }
 
 fn container_of(step: &PlannedStep) -> &str {
-    if step.role == "guard" { &step.of } else { &step.parent }
+    if step.role == RoleName::Guard { &step.of } else { &step.parent }
 }

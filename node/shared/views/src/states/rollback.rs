@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_engine::{KindName, StepId};
+use quorus_engine::{KindName, Phase, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 
 use super::{Outline, has_begun};
@@ -81,11 +81,11 @@ pub struct States<'r> {
 
 /// How far the steps in a container or an item with this status and this phase are undone.
 pub fn scope_compensation(status: StepStatus, phase: &str) -> CompensationState {
-    match phase {
-        "compensated" => CompensationState::Completed,
-        "compensating" => CompensationState::Running,
+    match Phase::from_name(phase) {
+        Some(Phase::Compensated) => CompensationState::Completed,
+        Some(Phase::Compensating) => CompensationState::Running,
         // After its success, a scope is stopped only while it is being undone.
-        "stopping" if status == StepStatus::Succeeded => CompensationState::Incomplete,
+        Some(Phase::Stopping) if status == StepStatus::Succeeded => CompensationState::Incomplete,
         _ => CompensationState::Unspecified,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use quorus_engine::{KindName, StepId};
+use quorus_engine::{KindName, RoleName, StepId};
 use quorus_proto::v1::{PlannedStep, StepStatus};
 
 use super::{
@@ -158,8 +158,8 @@ impl<'t> Tree<'t> {
         let has_failed = all.iter().any(|row| status(*row) == StepStatus::Failed);
         // A step that was stopped because another one failed, and a guard, only end because others do.
         let is_cause = |row: &usize| {
-            let role = self.planned(*row).map_or("", |step| step.role.as_str());
-            !(self.rows[*row].step.is_empty() || role == "guard" || (has_failed && status(*row) == StepStatus::Cancelled))
+            let is_guard = self.planned(*row).is_some_and(|step| step.role == RoleName::Guard);
+            !(self.rows[*row].step.is_empty() || is_guard || (has_failed && status(*row) == StepStatus::Cancelled))
         };
         let end = |row: &usize| (self.period(*row).1, self.rows[*row].end_sequence, *row);
         let mut by_end: Vec<_> = all.iter().copied().filter(is_cause).collect();
@@ -168,7 +168,7 @@ impl<'t> Tree<'t> {
             let earlier = &by_end[..by_end.partition_point(|other| end(other) < end(row))];
             let step = self.planned(*row).filter(|_| !self.is_item(*row))?;
             // Compensations and the steps of `finally` wait for all others, without naming them.
-            if step.needs.is_empty() && step.role != "body" {
+            if step.needs.is_empty() && step.role != RoleName::Body {
                 return earlier.iter().rfind(|other| self.period(**other).1 <= self.period(*row).0).copied();
             }
             let item = StepId::from(self.rows[*row].step.as_str()).within().map(|item| format!("{item}.")).unwrap_or_default();
