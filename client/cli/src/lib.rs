@@ -240,6 +240,12 @@ pub fn main() -> ExitCode {
     };
     let mut globals = globals.settled();
     globals.apply_style();
+    if let Some(text) = std::env::var(quorus_language::scale::VARIABLE).ok().filter(|text| !text.is_empty()) {
+        match text.trim().parse() {
+            Ok(factor) => quorus_language::scale::set(factor),
+            Err(_) => return Failure::usage(format!("QUORUS_LIMITS_SCALE is `{text}`, expected a whole number")).report(),
+        }
+    }
     if command.asks_a_cluster()
         && let Err(failure) = globals.resolve()
     {

@@ -18,6 +18,7 @@ mod objectives;
 mod policies;
 mod process;
 mod released_paths;
+mod scale;
 mod scenarios;
 mod tools;
 mod worker;

@@ -54,6 +54,7 @@ use crate::{
 /// Why the node could not start or had to stop. After a fault, the process must end, because its memory can't be
 /// trusted.
 pub async fn run(config: Config, for_raft: Option<Handle>, tasks: Tasks, shutdown: CancellationToken) -> Result<(), Error> {
+    quorus_node_request::definitions::scale::set(config.limits.scale);
     let stop = CancellationToken::new();
     let _guard = stop.clone().drop_guard();
     let readiness = Readiness::of(tasks.clone());

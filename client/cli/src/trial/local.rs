@@ -138,7 +138,7 @@ impl Local {
 
 /// True for a variable that is meant for the user's own clusters, such as `QUORUS_JOIN`, `QUORUS_CONFIG` or `QUORUS_KEY`.
 fn is_setting(name: &OsStr) -> bool {
-    name.as_encoded_bytes().starts_with(b"QUORUS_") && !is_secret_variable(name)
+    name.as_encoded_bytes().starts_with(b"QUORUS_") && !is_secret_variable(name) && name != quorus_language::scale::VARIABLE
 }
 
 fn not_started(error: &io::Error) -> Failure {

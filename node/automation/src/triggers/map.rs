@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{FormulaTemplate, stoppable};
+use quorus_language::scale::{self, OR_RAISE};
 use quorus_node_base::aside;
 use quorus_node_leader::actors::alert_time;
 use quorus_node_request::{
@@ -101,13 +102,13 @@ pub fn map(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<
 
 /// Like [`map`], without holding up other tasks.
 pub(super) async fn map_aside(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<Mapped, String> {
-    aside::EVENTS.run(async { map_within(MAPPED_WITHIN, owner, definition, event) }).await
+    aside::EVENTS.run(async { map_within(scale::time(MAPPED_WITHIN), owner, definition, event) }).await
 }
 
 fn map_within(within: Duration, owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<Mapped, String> {
-    let until = Instant::now() + within;
-    stoppable(move || Instant::now() >= until, || map(owner, definition, event)).unwrap_or_else(|| {
-        Err(format!("the expressions take more than {} s for this event; compute the values in the workflow", within.as_secs()))
+    let began = Instant::now();
+    stoppable(move || began.elapsed() >= within, || map(owner, definition, event)).unwrap_or_else(|| {
+        Err(format!("the expressions take more than {} s for this event; compute the values in the workflow, {OR_RAISE}", within.as_secs()))
     })
 }
 

@@ -194,6 +194,8 @@ pub struct Limits {
     pub definitions: u64,
     /// How many MiB the inputs, outputs and signals of one run may have together. 0 for any number.
     pub run_mib: u64,
+    /// Factor for the limits of definitions, schemas and events of triggers. 0 lifts them.
+    pub scale: u32,
     /// Starts are refused while the decisions of many runs wait longer than this. 0 for any time.
     pub wait: Duration,
 }
@@ -347,6 +349,7 @@ impl Config {
                 stored_mib: 0,
                 definitions: 0,
                 run_mib: 256,
+                scale: 1,
                 wait: Duration::from_millis(300),
             },
             log: Log { format: LogFormat::Auto, level: "info".to_owned(), steps: false },

@@ -196,6 +196,7 @@ impl Reader {
                 stored_mib: self.integer("limits.stored_mib"),
                 definitions: self.integer("limits.definitions"),
                 run_mib: self.integer("limits.run_mib"),
+                scale: self.integer("limits.scale") as u32,
                 wait: self.wait(raft.election_min),
             },
             log: self.log(),

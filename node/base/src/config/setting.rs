@@ -457,6 +457,13 @@ pub static SETTINGS: &[Setting] = &[
         "MiB of inputs, outputs and signals that one run may hold; 0: any number",
     ),
     setting(
+        "limits.scale",
+        "limits-scale",
+        Kind::Integer(0, 1_000_000),
+        Some("1"),
+        "Factor for the limits of templates, expressions, schemas and one apply; 0 lifts them",
+    ),
+    setting(
         "limits.wait",
         "limits-wait",
         Kind::Duration(0, MINUTE),

@@ -16,3 +16,5 @@ pub mod resource;
 pub mod schedule;
 pub mod timing;
 pub mod trigger;
+
+pub use quorus_language::scale;

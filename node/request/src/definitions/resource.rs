@@ -5,7 +5,7 @@ use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use prost::Message;
 use quorus_engine::FormulaTemplate;
-use quorus_language::Problem;
+use quorus_language::{Problem, scale};
 use quorus_node_base::aside;
 use quorus_proto::v1::{self, Metadata, Template};
 use sha2::{Digest, Sha256};
@@ -81,11 +81,12 @@ pub(crate) fn template_value(path: &str, template: &Template) -> Result<serde_js
 /// Adds the size of a template's expressions to `sum`, which is that of a new definition.
 pub(crate) fn count_expressions(path: &str, template: &serde_json::Value, sum: &mut usize) -> Result<(), Vec<Problem>> {
     *sum += FormulaTemplate::expression_bytes(template);
-    if *sum <= EXPRESSION_BYTES_MAX {
+    let max = scale::limit(EXPRESSION_BYTES_MAX);
+    if *sum <= max {
         return Ok(());
     }
-    let message = format!("the definition has more than {EXPRESSION_BYTES_MAX} bytes of expressions");
-    Err(vec![Problem::error(path, "too-large", message).with_hint("compute the values in the workflow")])
+    let message = format!("the definition has more than {max} bytes of expressions");
+    Err(vec![Problem::error(path, "too-large", message).with_hint(format!("compute the values in the workflow, {}", scale::OR_RAISE))])
 }
 
 /// Compiles a stored definition of this size without holding up other tasks.

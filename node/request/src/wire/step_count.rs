@@ -8,7 +8,11 @@ use std::{
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Frame;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorus_language::{WRITTEN_STEPS_MAX, render::POOL};
+use quorus_language::{
+    WRITTEN_STEPS_MAX,
+    render::POOL,
+    scale::{self, OR_RAISE},
+};
 use tonic::{Status, body::Body};
 
 use super::errors;
@@ -56,6 +60,7 @@ impl http_body::Body for Limited {
 fn check(message: &str, bytes: &[u8]) -> Result<(), String> {
     let mut open: Vec<_> = POOL.get_message_by_name(message).map(|descriptor| (descriptor, bytes)).into_iter().collect();
     let (mut count, mut of_definition) = (0, 0);
+    let (count_max, written_max) = (scale::limit(REQUEST_STEPS_MAX), scale::limit(WRITTEN_STEPS_MAX));
     while let Some((descriptor, mut rest)) = open.pop() {
         if rest.is_empty() {
             continue;
@@ -67,11 +72,13 @@ fn check(message: &str, bytes: &[u8]) -> Result<(), String> {
             Some("quorus.v1.AnyDefinition") => (count, of_definition) = (count + 1, 0),
             _ => {}
         }
-        if of_definition > WRITTEN_STEPS_MAX {
-            return Err(format!("has a definition with more than {WRITTEN_STEPS_MAX} steps; for many items of one kind use `for_each`"));
+        if of_definition > written_max {
+            return Err(format!(
+                "has a definition with more than {written_max} steps; for many items of one kind use `for_each`, {OR_RAISE}"
+            ));
         }
-        if count > REQUEST_STEPS_MAX {
-            return Err(format!("has more than {REQUEST_STEPS_MAX} steps; apply the definitions in several sets"));
+        if count > count_max {
+            return Err(format!("has more than {count_max} steps; apply the definitions in several sets, {OR_RAISE}"));
         }
         open.push((descriptor, rest));
         open.extend(inner.map(|inner| (inner, content)));

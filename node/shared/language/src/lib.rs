@@ -53,6 +53,7 @@ mod language;
 mod output;
 mod reader;
 mod resources;
+pub mod scale;
 mod templates;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use quorus_language::Library;
 use quorus_language::{
     DEFAULT_NAMESPACE, Problem,
     applying::{Definition, SET_LABEL, pruning::ALL_NAMESPACES},
+    scale::{self, OR_RAISE},
 };
 use quorus_node_request::{
     definitions::resource,
@@ -291,9 +292,10 @@ impl Judgement {
 }
 
 fn check_size(workflow_bytes: usize) -> Result<(), Status> {
-    if workflow_bytes > WORKFLOW_BYTES_MAX {
-        let what = "have more than 32 MiB with their copies of templates; divide them into several sets";
-        return Err(errors::invalid(vec![("commit.definitions".to_owned(), what.to_owned())]));
+    let max = scale::limit(WORKFLOW_BYTES_MAX);
+    if workflow_bytes > max {
+        let what = format!("have more than {} MiB with their copies of templates; divide them into several sets, {OR_RAISE}", max >> 20);
+        return Err(errors::invalid(vec![("commit.definitions".to_owned(), what)]));
     }
     Ok(())
 }

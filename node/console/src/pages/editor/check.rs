@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorus_language::Library;
 use quorus_language::applying::{Definition, Kind};
-use quorus_language::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step};
+use quorus_language::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step, scale};
 use quorus_proto::v1;
 use quorus_secrets::secret_problems;
 
@@ -68,7 +68,7 @@ impl Checked {
 
 /// Checks a text whose line ends are `\n`. `namespace` acts like the option `-n`, and may be empty.
 pub(super) fn check(text: &str, namespace: &str) -> Checked {
-    check_within(text, namespace, STEPS_MAX)
+    check_within(text, namespace, scale::limit(STEPS_MAX))
 }
 
 fn check_within(text: &str, namespace: &str, steps_max: usize) -> Checked {
@@ -83,7 +83,7 @@ fn check_within(text: &str, namespace: &str, steps_max: usize) -> Checked {
     let mut first = BTreeMap::new();
     for document in &documents {
         if checked.plans.iter().map(|(_, steps)| steps.len()).sum::<usize>() > steps_max {
-            return refused(format!("the workflows have more than the {steps_max} steps that the editor takes"));
+            return refused(format!("the workflows have more than the {steps_max} steps that the editor takes with this `limits.scale`"));
         }
         for mut definition in checked.read(document, &library) {
             let (kind, name) = (definition.kind.name, definition.metadata.name.clone());

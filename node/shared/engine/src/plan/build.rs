@@ -44,7 +44,8 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
     let concurrency = compiler.concurrency();
     if compiler.is_full() {
         let message = format!("with its templates and defaults, the workflow has more than {expression_bytes} bytes of expressions");
-        return Err(vec![Problem::error("spec.steps", "too-large", message).with_hint("write repeated steps once, in a `for_each`")]);
+        let hint = "write repeated steps once, in a `for_each`, or raise `limits.scale` (QUORUS_LIMITS_SCALE)";
+        return Err(vec![Problem::error("spec.steps", "too-large", message).with_hint(hint)]);
     }
     let allowed_cuts = compiler.allowed_cuts();
     let since_format_4 = compiler.since_format_4();

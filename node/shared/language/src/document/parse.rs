@@ -15,6 +15,7 @@ use crate::{
         node::{Entry, Key, Layout, Literal, Node, Scalar, Value},
         parse::layout::layout,
     },
+    scale::{self, OR_RAISE},
 };
 
 pub(crate) use layout::locate;
@@ -129,9 +130,10 @@ impl<'a> Composer<'a> {
                     let (event, span) = self.next()?;
                     let (root, _) = self.node(event, span, 1)?;
                     self.path_bytes += root.path_bytes(0);
-                    if self.path_bytes > PATH_BYTES_MAX {
-                        let message = format!("the keys have more than {PATH_BYTES_MAX} bytes, counted for each value below them");
-                        return Err(Box::new(Finding::error("too-large", "", span, message).hint("use shorter keys")));
+                    let max = scale::limit(PATH_BYTES_MAX);
+                    if self.path_bytes > max {
+                        let message = format!("the keys have more than {max} bytes, counted for each value below them");
+                        return Err(Box::new(Finding::error("too-large", "", span, message).hint(format!("use shorter keys, {OR_RAISE}"))));
                     }
                     if !root.is_null() {
                         return Ok(Some(root));

@@ -16,6 +16,7 @@ use crate::{
         source_map::SourceMap,
     },
     language::schema,
+    scale::{self, OR_RAISE},
 };
 
 mod literal;
@@ -160,10 +161,10 @@ impl Walk {
         };
         if kind.as_message().is_some_and(|item| item.full_name() == schema::STEP) {
             self.step_count += items.len();
-            if self.step_count > WRITTEN_STEPS_MAX {
-                let message = format!("there are more than {} steps", quorus_engine::STEPS_MAX);
-                self.findings
-                    .push(Finding::error("too-many-steps", path, node.span, message).hint("for many items of one kind use `for_each`"));
+            if self.step_count > scale::limit(WRITTEN_STEPS_MAX) {
+                let message = format!("more than {} steps are written, with those of unused templates", scale::limit(WRITTEN_STEPS_MAX));
+                let hint = format!("for many items of one kind use `for_each`, {OR_RAISE}");
+                self.findings.push(Finding::error("too-many-steps", path, node.span, message).hint(hint));
                 return None;
             }
         }

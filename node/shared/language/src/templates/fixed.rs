@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 use crate::{
     language::schema,
     render,
+    scale::{self, OR_RAISE},
     workflow::size::{Age, Size, values_in},
 };
 
@@ -218,9 +219,11 @@ impl Filler<'_> {
             return false;
         }
         self.input_bytes = self.input_bytes.map(|before| before + bytes);
-        if self.input_bytes > Some(Payload::BYTES_MAX) && self.size.age == Age::New {
-            let message = format!("with the parameter `{name}`, the input of this step has more than 2 MiB");
-            self.size.refuse(Problem::error(path, "too-large", message).with_hint("pass a large value on only once, or as a file"));
+        let max = scale::limit(Payload::BYTES_MAX);
+        if self.input_bytes > Some(max) && self.size.age == Age::New {
+            let message = format!("with the parameter `{name}`, the input of this step has more than {} MiB", max >> 20);
+            let hint = format!("pass a large value on only once or as a file, {OR_RAISE}");
+            self.size.refuse(Problem::error(path, "too-large", message).with_hint(hint));
         }
         self.size.add_values(path, values) && self.size.add_copied(path, bytes)
     }

@@ -126,7 +126,7 @@ fn check_names((path, template): (&str, &str), given: &Map<String, Value>, schem
 fn check_values(path: &str, given: &Map<String, Value>, schema: &Schema, problems: &mut Vec<Problem>) {
     let literals = given.iter().filter(|(_, value)| fixed::is_literal(value));
     let literals = literals.map(|(name, value)| (name.clone(), fixed::map_texts(value, &|text| text.replace("$${", "${"))));
-    let violations = schema.violations(&Value::Object(literals.collect()));
+    let violations = schema.violations_for_plan(&Value::Object(literals.collect()));
     for found in violations.into_iter().filter(|found| !found.path.is_empty()) {
         let message = format!("`with{}` does not fit the template's `input_schema`: {}", found.path, found.message);
         problems.push(Problem::error(format!("{path}.with{}", found.path), "invalid-parameter", message));

@@ -21,9 +21,11 @@ const BYTES_PER_ROUND: usize = 256;
 const LISTED_BYTES_PER_VIOLATION: usize = 16;
 const KEYS_PER_ROUND: usize = 8;
 
-pub(super) fn can_decide(graph: &Graph, value: &Value) -> bool {
+/// `scale` is applied to the number of rounds.
+pub(super) fn can_decide(graph: &Graph, value: &Value, scale: fn(usize) -> usize) -> bool {
     let mut walk = Walk::new(graph, false);
-    walk.rounds_left += rounds_of(value) * ROUNDS_PER_VALUE;
+    walk.rounds_left = scale(ROUNDS_MAX + rounds_of(value) * ROUNDS_PER_VALUE);
+    walk.decided_max = scale(ROUNDS_MAX);
     walk.visit(0, value, 0).is_some()
 }
 
@@ -39,12 +41,13 @@ struct Walk<'g> {
     open: Vec<Option<*const Value>>,
     /// The validator remembers what a recursion has decided about a list or a mapping.
     decided: BTreeSet<(usize, *const Value)>,
+    decided_max: usize,
 }
 
 impl<'g> Walk<'g> {
     fn new(graph: &'g Graph, is_listing: bool) -> Self {
         let rounds_left = if is_listing { LISTING_ROUNDS_MAX } else { ROUNDS_MAX };
-        Self { graph, is_listing, rounds_left, open: vec![None; graph.parts.len()], decided: BTreeSet::new() }
+        Self { graph, is_listing, rounds_left, open: vec![None; graph.parts.len()], decided: BTreeSet::new(), decided_max: ROUNDS_MAX }
     }
 
     fn spend(&mut self, rounds: usize) -> Option<()> {
@@ -61,7 +64,7 @@ impl<'g> Walk<'g> {
         if outer == Some(address) || (is_remembered && !self.decided.insert((index, address))) {
             return Some(());
         }
-        if depth == DEPTH_MAX || self.decided.len() > ROUNDS_MAX {
+        if depth == DEPTH_MAX || self.decided.len() > self.decided_max {
             return None;
         }
         if part.reads_all || (self.is_listing && graph.has_branches) {

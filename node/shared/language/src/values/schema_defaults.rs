@@ -12,6 +12,7 @@ use quorus_engine::{Payload, Problem};
 use serde_json::{Map, Value};
 
 use super::{schema_cost::can_decide, schema_graph::Graph, validate::Schema};
+use crate::scale;
 
 /// Maximum number of defaults that are filled into each other.
 const NESTING_MAX: usize = 16;
@@ -27,7 +28,7 @@ const CHECKED_MAX: usize = 500;
 /// ```
 pub fn with_defaults(schema: &Value, input: &Value) -> Option<Value> {
     // The check of the input refuses it.
-    if !can_decide(&Graph::of(schema), input) {
+    if !can_decide(&Graph::of(schema), input, scale::limit) {
         return None;
     }
     let mut filler = Filler { root: schema, within: Vec::new(), added: 0 };
@@ -39,7 +40,9 @@ pub fn with_defaults(schema: &Value, input: &Value) -> Option<Value> {
         return None;
     }
     // Defaults can break a rule about several members, such as "either `tag` or `branch`".
-    let is_spoilt = |schema: Schema| !schema.violations(&filled).is_empty() && schema.violations(input).is_empty();
+    let is_spoilt = |schema: Schema| {
+        schema.violations_within(&filled, scale::limit).is_some_and(|found| !found.is_empty()) && schema.violations(input).is_empty()
+    };
     if Schema::compile(schema).is_ok_and(is_spoilt) { None } else { Some(filled) }
 }
 
@@ -156,7 +159,7 @@ fn unfit(root: &Value, schema: &Value) -> Option<String> {
     let mut alone = schema.as_object()?.clone();
     let shared: &[&str] = if schema.to_string().contains("\"$ref\"") { &["$schema", "$defs", "definitions"] } else { &["$schema"] };
     alone.extend(shared.iter().filter_map(|key| Some(((*key).to_owned(), root.get(key)?.clone()))));
-    let violation = Schema::compile(&alone.into()).ok()?.violations(&default).into_iter().next()?;
+    let violation = Schema::compile(&alone.into()).ok()?.violations_for_plan(&default).into_iter().next()?;
     Some(violation.message)
 }
 
@@ -270,5 +273,13 @@ mod tests {
         let paths: Vec<_> = problems.iter().map(|problem| problem.path.as_str()).collect();
         assert_eq!(paths, ["s.properties.tag.default", "s.properties.size.default", "s.anyOf[0].properties.other.default"]);
         assert_eq!(with_defaults(&schema, &json!({})), Some(json!({"options": {"depth": 1}})));
+    }
+
+    #[test]
+    fn a_default_that_costs_too_much_to_check_is_not_dropped() {
+        let text = json!({"anyOf": vec![json!({"minLength": 1}); 2_000], "default": "x".repeat(2_000_000)});
+        let mut schema = json!({"properties": {"text": text}});
+        remove_unfit("s", &mut schema, &mut Vec::new());
+        assert!(with_defaults(&schema, &json!({})).is_some_and(|filled| filled["text"].is_string()));
     }
 }

@@ -9,6 +9,8 @@ use std::{
 
 use serde_json::Value;
 
+use crate::scale::{self, OR_RAISE};
+
 /// Maximum depth of a new schema. With types that refer to each other, one path can lead through all of them.
 pub(super) const PATH_PARTS_MAX: usize = 4_000;
 /// Maximum depth of the parts of a new schema that apply to one value.
@@ -50,7 +52,17 @@ pub(super) struct Graph {
 
 impl Graph {
     pub(super) fn of(root: &Value) -> Self {
-        let mut builder = Builder { resources: vec![("", root)], ..Builder::default() };
+        Self::within(root, LOOKUPS_MAX)
+    }
+
+    /// The graph with the further references that `limits.scale` allows, if this one lacks some.
+    pub(super) fn extended(&self, root: &Value) -> Option<Self> {
+        let max = scale::limit(LOOKUPS_MAX);
+        (self.lookups > LOOKUPS_MAX && self.lookups <= max).then(|| Self::within(root, max))
+    }
+
+    fn within(root: &Value, lookups_max: usize) -> Self {
+        let mut builder = Builder { resources: vec![("", root)], lookups_max, ..Builder::default() };
         builder.find_names(root);
         builder.index(root);
         let mut parts = Vec::new();
@@ -68,8 +80,8 @@ impl Graph {
 
     /// Refuses a schema that is too deep or too large to compile. The error has the part at which that was found.
     pub(super) fn check_size(&self) -> Result<(), (usize, String)> {
-        if self.lookups > LOOKUPS_MAX {
-            return Err((0, "it has too many references for so many parts with an `$id`".to_owned()));
+        if self.lookups > scale::limit(LOOKUPS_MAX) {
+            return Err((0, format!("it has too many references for so many parts with an `$id`; remove some, {OR_RAISE}")));
         }
         self.measure(0, 1, 1, &mut vec![None; self.parts.len()]).map(drop)
     }
@@ -89,10 +101,15 @@ impl Graph {
         let part = &self.parts[index];
         for inner in &part.included {
             let inner = self.measure(*inner, path + 1, level + 1, known)?;
-            size = Size { path: size.path.max(inner.path + 1), levels: size.levels.max(inner.levels + 1), parts: size.parts + inner.parts };
+            let parts = size.parts.saturating_add(inner.parts);
+            size = Size { path: size.path.max(inner.path + 1), levels: size.levels.max(inner.levels + 1), parts };
         }
-        if size.parts > PARTS_MAX {
-            return Err((index, format!("with its references followed, it has more than {PARTS_MAX} parts for one value")));
+        let max = scale::limit(PARTS_MAX);
+        if size.parts > max {
+            return Err((
+                index,
+                format!("with its references followed, it has more than {max} parts for one value; use fewer, {OR_RAISE}"),
+            ));
         }
         for inner in part.by_key.values().chain(&part.by_position).chain(&part.for_all).chain(&part.defined) {
             size.path = size.path.max(self.measure(*inner, path + 1, 1, known)?.path + 1);
@@ -133,6 +150,7 @@ struct Builder<'s> {
     patterns: BTreeMap<&'s str, usize>,
     has_branches: bool,
     lookups: usize,
+    lookups_max: usize,
 }
 
 impl<'s> Builder<'s> {
@@ -158,7 +176,7 @@ impl<'s> Builder<'s> {
     }
 
     fn targets(&mut self, reference: &str) -> BTreeSet<usize> {
-        if self.lookups > LOOKUPS_MAX {
+        if self.lookups > self.lookups_max {
             return BTreeSet::new();
         }
         let (file, fragment) = split(reference);

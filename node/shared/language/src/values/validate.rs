@@ -10,7 +10,10 @@ use super::{
     schema_cost::{ROUNDS_MAX, can_decide, can_list},
     schema_graph::{Graph, PATH_PARTS_MAX},
 };
-use crate::workflow::size::Age;
+use crate::{
+    scale::{self, OR_RAISE},
+    workflow::size::Age,
+};
 
 /// Maximum number of violations that are reported for a value.
 const VIOLATIONS_MAX: usize = 20;
@@ -57,8 +60,10 @@ impl Schema {
         }
         stop_point();
         let graph = Graph::of(schema);
-        let work = || validator_of(schema, &graph, age, PATTERNS_BYTES_MAX / sharing.max(1));
-        let validator = if graph.parts.len() <= FEW_PARTS {
+        let extended = if age == Age::New { graph.extended(schema) } else { None };
+        let measured = extended.as_ref().unwrap_or(&graph);
+        let work = || validator_of(schema, measured, age, scale::limit(PATTERNS_BYTES_MAX) / sharing.max(1));
+        let validator = if measured.parts.len() <= FEW_PARTS {
             work()
         } else {
             thread::scope(|scope| match thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work) {
@@ -71,13 +76,26 @@ impl Schema {
 
     /// Returns the parts of `value` that violate the schema, up to a maximum number. A last entry then says that there are more.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
+        self.violations_within(value, scale::limit).unwrap_or_else(|| {
+            let max = scale::limit(ROUNDS_MAX);
+            let message = format!("is nested too deep, or takes more than {max} rounds to check; simplify it or its schema, {OR_RAISE}");
+            vec![Violation { path: String::new(), message }]
+        })
+    }
+
+    /// The violations that a plan may depend on: the same with each `limits.scale`. A value that costs too much is left to the run.
+    pub(crate) fn violations_for_plan(&self, value: &Value) -> Vec<Violation> {
+        self.violations_within(value, std::convert::identity).unwrap_or_default()
+    }
+
+    /// `None` if the check costs too much.
+    pub(super) fn violations_within(&self, value: &Value, scale: fn(usize) -> usize) -> Option<Vec<Violation>> {
         stop_point();
+        can_decide(&self.graph, value, scale).then(|| self.list(value))
+    }
+
+    fn list(&self, value: &Value) -> Vec<Violation> {
         let of_whole = |message: String| Violation { path: String::new(), message };
-        if !can_decide(&self.graph, value) {
-            return vec![of_whole(format!(
-                "takes more than {ROUNDS_MAX} rounds to check, or is nested too deep; simplify it or its schema"
-            ))];
-        }
         if self.validator.is_valid(value) {
             return Vec::new();
         }
@@ -140,7 +158,7 @@ fn check_patterns(graph: &Graph, budget: usize) -> Result<(), (usize, String)> {
         total += bytes;
         largest = largest.max((bytes, *index));
         if total > budget {
-            return Err((largest.1, format!("this pattern and the others need more than {budget} bytes together; {REMEDY}")));
+            return Err((largest.1, format!("this pattern and the others need more than {budget} bytes together; {REMEDY}, {OR_RAISE}")));
         }
     }
     Ok(())

@@ -7,7 +7,10 @@ use std::cell::{Cell, OnceCell};
 use quorus_engine::Problem;
 use serde_json::Value;
 
-use crate::document::parse::PATH_BYTES_MAX;
+use crate::{
+    document::parse::PATH_BYTES_MAX,
+    scale::{self, OR_RAISE},
+};
 
 /// Maximum number of values and keys, with templates and defaults.
 const VALUES_MAX: usize = 2_000_000;
@@ -71,10 +74,13 @@ impl Size {
     }
 
     fn add(&self, path: &str, sum: &Cell<usize>, more: usize, max: usize, what: &str) -> bool {
+        let max = scale::limit(max);
         sum.set(sum.get().saturating_add(more));
         if sum.get() > max && self.age == Age::New && self.excess().is_none() {
             let message = format!("with its templates and defaults, the workflow has more than {max} {what}");
-            self.refuse(Problem::error(path, "too-large", message).with_hint("write repeated steps once, in a `for_each`"));
+            self.refuse(
+                Problem::error(path, "too-large", message).with_hint(format!("write repeated steps once, in a `for_each`, {OR_RAISE}")),
+            );
         }
         self.excess().is_none()
     }
