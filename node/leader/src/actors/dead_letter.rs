@@ -34,7 +34,7 @@ impl DeadLetter {
     /// Reads the dead letter that an index entry refers to. Returns `None` if the item did not fail
     /// for good, if its workflow does not keep failed items, if an operator discarded it, or if its run is a dry run.
     pub fn at(store: &ShardStore, plans: &PlanCache, place: &RunPlace) -> Result<Option<Self>, PlanError> {
-        let Some(run) = store.run_summary(place.uid)?.filter(|run| !run.info.dry_run) else { return Ok(None) };
+        let Some(run) = store.shown_summary(place.uid)?.filter(|run| !run.info.dry_run) else { return Ok(None) };
         let Some(item) = &place.step else {
             // The head keeps its `attention` after a person has settled the run, so the status
             // decides.
@@ -55,7 +55,13 @@ impl DeadLetter {
         }
         // A caller may name any item, not only one from the index: check that it failed.
         let failed = |state: &StepState| state.handled && state.status == StepStatus::Failed;
-        let Some(state) = store.step(place.uid, item)?.filter(failed) else { return Ok(None) };
+        let state = match store.step(place.uid, item) {
+            Err(error) if error.is_damage() => {
+                store.load_without_values(place.uid)?.and_then(|run| run.steps.get(item).map(|state| (**state).clone()))
+            }
+            state => state?,
+        };
+        let Some(state) = state.filter(failed) else { return Ok(None) };
         if store.discarded_generation(place.uid, item)? == Some(state.generation) {
             return Ok(None);
         }

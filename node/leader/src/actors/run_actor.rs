@@ -92,6 +92,8 @@ pub(crate) struct RunState {
     run: Option<Run>,
     loaded: bool,
     has_logged_damage: bool,
+    /// For the record of this turn, if the head of the run is damaged.
+    history_bytes: Option<u64>,
 }
 
 impl Actor for RunActor {
@@ -101,7 +103,7 @@ impl Actor for RunActor {
 
     async fn pre_start(&self, myself: ActorRef<Begin>, with: RunArguments) -> Result<RunState, ActorProcessingErr> {
         myself.cast(Begin)?;
-        Ok(RunState { with, run: None, loaded: false, has_logged_damage: false })
+        Ok(RunState { with, run: None, loaded: false, has_logged_damage: false, history_bytes: None })
     }
 
     async fn handle(&self, myself: ActorRef<Begin>, _begin: Begin, state: &mut RunState) -> Result<(), ActorProcessingErr> {
@@ -166,6 +168,9 @@ impl RunState {
             if turn.bytes >= BYTES_MAX {
                 break;
             }
+        }
+        if let Some((bytes, batch)) = self.history_bytes.take().zip(turn.batches.first_mut()) {
+            batch.history_bytes = Some(bytes);
         }
         // Leave the requests that did not fit to the next turn.
         if !requests.as_slice().is_empty() {
@@ -382,7 +387,7 @@ impl RunState {
     /// Returns the workflow definition that a run migrates to, if the shard has not stored it yet.
     fn definition_of(&self, version: u64, digest: &[u8; 32]) -> Result<Option<log::StoredDefinition>, Refusal> {
         let broken = |error: StoreError| Refusal::Broken(error.to_string());
-        if self.with.store.definition(digest).map_err(broken)?.is_some() {
+        if self.with.store.has_definition(digest).map_err(broken)? {
             return Ok(None);
         }
         let workflow = self.run.as_ref().map(|run| run.info().workflow.as_str()).unwrap_or_default();

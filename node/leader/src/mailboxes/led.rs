@@ -72,7 +72,7 @@ impl LedShard {
         if self.inner.definitions.lock().contains(digest) {
             return Ok(true);
         }
-        let is_stored = store.definition(digest)?.is_some();
+        let is_stored = store.has_definition(digest)?;
         if is_stored {
             let mut known = self.inner.definitions.lock();
             if known.len() >= DEFINITIONS_MAX {

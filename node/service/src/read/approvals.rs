@@ -62,7 +62,9 @@ pub fn waiting_approvals<T>(
             continue;
         }
         if loaded.as_ref().is_none_or(|run| run.info.uid != uid) {
-            loaded = store.load_run(uid).map_err(internal)?;
+            let without_values =
+                |error: StoreError| if error.is_damage() { store.load_without_values(uid).or(Err(error)) } else { Err(error) };
+            loaded = store.load_run(uid).or_else(without_values).map_err(internal)?;
         }
         let Some(run) = &loaded else { continue };
         // The run may have migrated to another version since its summary was read.
@@ -78,7 +80,10 @@ pub fn waiting_approvals<T>(
 
 /// The plans of the shard that ask for an approval. `None` if that is not known.
 fn plans_with_approvals(store: &ShardStore, plans: &PlanCache) -> Result<Option<Vec<Arc<Plan>>>, StoreError> {
-    let definitions = store.definitions(DEFINITIONS_MAX + 1)?;
+    let definitions = match store.definitions(DEFINITIONS_MAX + 1) {
+        Err(error) if error.is_damage() => return Ok(None),
+        definitions => definitions?,
+    };
     if definitions.len() > DEFINITIONS_MAX {
         return Ok(None);
     }

@@ -14,6 +14,7 @@ use quorus_raft::disk::{Batch, Table};
 use crate::store::{
     ShardStore, StoreError,
     definition::{self, sweep},
+    unless_damaged,
 };
 
 /// The number of digests that are remembered between apply calls.
@@ -30,10 +31,10 @@ pub(super) struct Definitions {
 }
 
 impl Definitions {
-    /// Stores a definition, unless the shard has it already.
+    /// Stores a definition, unless the shard has a readable copy.
     pub(super) fn define(&mut self, store: &ShardStore, new: log::StoredDefinition, batch: &mut Batch) -> Result<(), StoreError> {
         let Ok(digest) = <[u8; 32]>::try_from(&new.digest[..]) else { return Ok(()) };
-        if !self.has(store, &digest)? {
+        if unless_damaged(self.has(store, &digest))? != Some(true) {
             batch.put(Table::State, definition::key(store.group(), &digest), new.workflow);
             self.known.insert(digest, true);
         }
@@ -58,7 +59,8 @@ impl Definitions {
             if state.candidates.len() < before {
                 self.has_sweep_changed = true;
             }
-            if !self.has(store, digest)? {
+            // A damaged block does not tell whether it had the key, and a guess could differ from the other replicas.
+            if !self.has(store, digest).or_else(|error| if error.is_in_blob() { Ok(true) } else { Err(error) })? {
                 return Ok(false);
             }
         }
@@ -101,7 +103,7 @@ impl Definitions {
         if let Some(is_stored) = self.known.get(digest) {
             return Ok(*is_stored);
         }
-        let is_stored = store.definition(digest)?.is_some();
+        let is_stored = definition::get(store.disk(), store.group(), digest)?.is_some();
         self.known.insert(*digest, is_stored);
         Ok(is_stored)
     }

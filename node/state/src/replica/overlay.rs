@@ -18,7 +18,7 @@ use super::{
     requests::{NewRequest, Requests},
     run::{CachedRun, FoldTarget, PurgedRun, delete_rows, read_neighbours, write_info},
 };
-use crate::store::stored_bytes::Sums;
+use crate::store::{stored_bytes::Sums, unless_damaged};
 use crate::{
     codec::decode_event_of,
     limits::Meter,
@@ -203,6 +203,19 @@ impl<'a> Overlay<'a> {
     }
 
     fn go_on(&mut self, uid: RunUid, decision: log::RunBatch) -> Result<BatchAnswer, StoreError> {
+        if let Some(bytes) = decision.history_bytes {
+            if unless_damaged(self.run(uid))?.is_none() {
+                let rebuilt = self.store.exact_head(uid)?.filter(|(head, _)| head.seq == decision.expected_seq);
+                let Some((head, notes)) = rebuilt else { return Ok(BatchAnswer::StaleSequence) };
+                self.order.push(uid);
+                self.runs.insert(uid, Some(Box::new(CachedRun::of_head(uid, head, notes))));
+            }
+            if let Some(Some(run)) = self.runs.get_mut(&uid)
+                && run.head.seq == decision.expected_seq
+            {
+                run.set_history_bytes(bytes);
+            }
+        }
         if self.run(uid)?.is_none_or(|run| run.head.seq != decision.expected_seq) {
             return Ok(BatchAnswer::StaleSequence);
         }

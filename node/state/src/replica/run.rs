@@ -103,7 +103,7 @@ impl CachedRun {
         Ok(head::get(store.disk(), store.group(), uid)?.map(|(head, notes)| Self::of_head(uid, head, notes)))
     }
 
-    fn of_head(uid: RunUid, head: RunHead, notes: HeadNotes) -> Self {
+    pub(super) fn of_head(uid: RunUid, head: RunHead, notes: HeadNotes) -> Self {
         let (list, index) = (Some(ChangingListFields::of(&head, notes.indexed)), HeadIndex::of(&head));
         let stored = StoredHead { list, index, notes, ..StoredHead::default() };
         Self {
@@ -136,6 +136,10 @@ impl CachedRun {
         if let Some(bytes) = &mut self.stored.notes.history_bytes {
             *bytes += decision.events.iter().chain(&decision.values).map(|part| part.len() as u64).sum::<u64>();
         }
+    }
+
+    pub(super) fn set_history_bytes(&mut self, bytes: u64) {
+        (self.stored.notes.history_bytes, self.head_touched) = (Some(bytes), true);
     }
 
     /// Adds the run to the search index.

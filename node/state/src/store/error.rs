@@ -46,6 +46,11 @@ impl StoreError {
         matches!(self, Self::Disk(DiskError::Damaged { .. }) | Self::DamagedRun { .. })
     }
 
+    /// True if the damage is in a blob file, so the key that was read exists. Only the text from RocksDB tells that.
+    pub(crate) fn is_in_blob(&self) -> bool {
+        matches!(self, Self::Disk(DiskError::Damaged { reason, .. }) if reason.to_lowercase().contains("blob") && !reason.contains(".sst"))
+    }
+
     /// Returns true if `error` or one of its sources is a store error.
     pub fn is_behind(error: &(dyn std::error::Error + 'static)) -> bool {
         std::iter::successors(Some(error), |error| error.source()).any(|error| error.is::<Self>())

@@ -22,10 +22,12 @@ use super::{
     Coverage, Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovedRuns, Request, RunCount, RunCursor, RunPage,
     RunPlace, RunSummary, StoreError, Timer, TimerEntry, Unindexed, definition, discarded, epoch, head, history, id,
     index::{expiry, list, listed, open, place, place::PlaceIndex, search, timer},
-    info, mark, meter, notice, payload,
+    info,
+    key::Family,
+    mark, meter, notice, payload,
     payload::PayloadKind,
     reader::Reader,
-    removed, request, signal, step,
+    removed, request, signal, step, unless_damaged,
 };
 use crate::{archive::Mark, limits::Meter, query::RunFilter};
 
@@ -170,14 +172,13 @@ impl ShardStore {
     }
 
     /// Like [`ShardStore::load_run`], but the run has neither input nor output, and the large ones of its steps are empty.
-    /// That is only enough to end a damaged run.
+    /// That is only enough to list or end a damaged run. The history replaces a damaged head: see [`Self::rebuilt_bytes`].
     ///
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn load_without_values(&self, uid: RunUid) -> Result<Option<LoadedRun>, StoreError> {
         let view = self.view();
-        let Some((head, _)) = head::get(&*view, self.group, uid)? else { return Ok(None) };
-        let info = info::get(&*view, self.group, uid)?.ok_or(StoreError::Missing { what: "info", uid })?;
+        let Some(RunSummary { info, head }) = list::shown(&*view, self.group, uid)? else { return Ok(None) };
         let mut steps = StepEntries::new();
         step::visit(&*view, self.group, uid, |step, (state, _)| {
             steps.insert(step, Box::new(state));
@@ -398,18 +399,26 @@ impl ShardStore {
         let uids = head::uids_after(self.disk(), self.group, after, READ_AT_ONCE)?;
         for uid in &uids {
             if let Some(run) = self.load_run(*uid)? {
-                self.definition(run.digest())?;
+                definition::get(self.disk(), self.group, run.digest())?;
             }
         }
         Ok(uids.last().copied())
     }
 
-    /// Returns the workflow definition with this digest, as an encoded `v1.Workflow`.
+    /// Returns the workflow definition with this digest, as an encoded `v1.Workflow`. Group 0 replaces a damaged copy.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn definition(&self, digest: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
-        definition::get(self.disk(), self.group, digest)
+        match definition::get(self.disk(), self.group, digest) {
+            Err(error) if error.is_damage() => definition::original(self.disk(), digest)?.map(Some).ok_or(error),
+            copy => copy,
+        }
+    }
+
+    /// True if the shard has a readable copy of a definition. Otherwise a record that needs it must bring it.
+    pub fn has_definition(&self, digest: &[u8; 32]) -> Result<bool, StoreError> {
+        Ok(unless_damaged(definition::get(self.disk(), self.group, digest))?.flatten().is_some())
     }
 
     /// Returns the digests of the workflow definitions that the runs of the shard use or have used, at most `limit`.
@@ -431,7 +440,8 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails.
     pub fn namespaces(&self) -> Result<Vec<String>, StoreError> {
-        listed::namespaces(self.disk(), self.group, super::key::Family::List)
+        let of = |family| listed::namespaces(self.disk(), self.group, family);
+        unless_damaged(of(Family::List))?.map_or_else(|| of(Family::WorkflowRun), Ok)
     }
 
     /// Which runs the search index has.

@@ -109,8 +109,9 @@ async fn open_runs_with_damaged_values_cost_only_themselves_and_can_be_removed()
     let head = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: timer}\n";
     let waits: String = (1..100).map(|step| format!(", {{id: s{step}, needs: [s{}], wait: {{for: 1s}}}}", step - 1)).collect();
     apply(&client, &format!("{head}spec: {{steps: [{{id: s0, set: 1}}{waits}]}}\n")).await;
+    apply(&client, &(head.replace("timer", "team") + "spec: {steps: [{id: ask, approval: {approvers: [managers]}}]}\n")).await;
     let min_revision = apply(&client, &chain("task", 1)).await;
-    let runs = ["timer", "task"];
+    let runs = ["timer", "task", "team"];
     for run in runs {
         let input = Some(v1::Payload { data: format!("{{\"text\":\"{}\"}}", text(run, 2048)).into(), encoding: String::new() });
         let request = v1::StartRunRequest { workflow: run.into(), run_id: run.into(), input, min_revision, ..Default::default() };
@@ -123,10 +124,11 @@ async fn open_runs_with_damaged_values_cost_only_themselves_and_can_be_removed()
     cluster.restart(1);
     cluster.ready().await;
     eventually("the timer is refused", || async { cluster.log(1).contains("the run is damaged").then_some(()) }).await;
-    eventually("the log names both runs", || async { (cluster.log(1).matches("found a damaged run").count() >= 2).then_some(()) }).await;
+    eventually("the log names all runs", || async { (cluster.log(1).matches("found a damaged run").count() >= 3).then_some(()) }).await;
     let failures = || cluster.log(1).matches("another node has to lead").count();
     let before = failures();
     ended_run(&client, "other", 64).await;
+    assert!(succeeds(&cluster, &["approvals", "list"]).contains("team"));
     for run in runs {
         let (code, printed) = command(&cluster, &["runs", "cancel", run, "--reason", "damaged"]);
         assert!(code != 0 && printed.contains(&format!("default/{run} has damaged data")), "{printed}");

@@ -50,6 +50,8 @@ pub(super) struct Batch {
     pub(super) uid: RunUid,
     pub(super) expected_seq: u64,
     pub(super) replaces: Option<RunUid>,
+    /// Set if the head of the run is damaged.
+    pub(super) history_bytes: Option<u64>,
     pub(super) events: Vec<Event>,
     /// The same events in their stored encoding, which is also the one that is replicated.
     encoded: Vec<Bytes>,
@@ -75,6 +77,7 @@ impl Batch {
             uid,
             expected_seq,
             replaces,
+            history_bytes: None,
             events: Vec::new(),
             encoded: Vec::new(),
             values: Vec::new(),
@@ -115,6 +118,7 @@ impl Batch {
             request_digests: self.requests.iter().filter(|_| format >= Format::V2).map(digest).collect(),
             usage: self.usage.iter().map(|(meter, amount)| meter.to_proto(*amount)).collect(),
             notices: std::mem::take(&mut self.notices),
+            history_bytes: self.history_bytes,
             // The proposer sets it.
             shard_offset: 0,
         }

@@ -2,8 +2,10 @@
 
 use std::{fs, ops::ControlFlow, sync::Arc};
 
+use bytes::Bytes;
 use proptest::prelude::*;
-use quorus_engine::{Event, EventKind, Failure, Payload, RunHead, RunInfo, RunStatus, RunUid, SignalKey, TimerKind, Timestamp};
+use prost::Message as _;
+use quorus_engine::{Event, EventKind, Failure, Payload, RunInfo, RunStatus, RunUid, SignalKey, TimerKind, Timestamp};
 use quorus_proto::log;
 use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
 
@@ -14,17 +16,20 @@ use super::{
     world::{World, ops},
 };
 use crate::{
-    codec::encode_event_of,
+    codec::{HeadNotes, encode_event_of},
     formats::Format,
+    query::RunFilter,
+    replica::{BatchAnswer, RecordAnswer},
     store::{
-        Timer, head,
-        index::{place, rebuilt, timer},
+        Timer, definition, head,
+        index::{listed::ListIndex, place, rebuilt, timer},
         info,
-        key::Family,
+        key::{Family, KeyWriter},
         neighbours::between,
         reader::Reader,
         signal, step,
     },
+    system::SYSTEM_GROUP,
 };
 
 fn uid(number: u32) -> RunUid {
@@ -77,11 +82,23 @@ fn open_run(uid: RunUid) -> log::RunBatch {
     decision(uid, 0, vec![EventKind::RunStarted(Box::new(info)), signal, queued("a"), queued("b"), queued("c"), checkpoint])
 }
 
+/// The same with a seventh event, and a head that is large enough for a blob file.
+fn failing_run(uid: RunUid) -> log::RunBatch {
+    let (mut whole, failure) = (open_run(uid), Failure { message: "1".repeat(2000), ..Failure::default() });
+    whole.events.extend(decision(uid, 6, vec![EventKind::RunFailing { failure }]).events);
+    whole
+}
+
+/// The definition of all runs.
+fn large_definition() -> log::StoredDefinition {
+    log::StoredDefinition { digest: vec![0_u8; 32].into(), workflow: (0..=u8::MAX).cycle().take(2000).collect(), shard_offset: 0 }
+}
+
 fn with_runs(mut shard: Shard, make: fn(RunUid) -> log::RunBatch) -> Shard {
     let record = log::Record { term: 1, ..log::Record::default() };
     shard.apply(&[
         entry(1, &log::Record { open_epoch: Some(log::OpenEpoch::default()), ..record.clone() }),
-        entry(2, &log::Record { index_runs: Some(log::IndexRuns::default()), ..record.clone() }),
+        entry(2, &log::Record { index_runs: Some(log::IndexRuns::default()), definitions: vec![large_definition()], ..record.clone() }),
         entry(3, &log::Record { batches: (1..=20).map(uid).map(make).collect(), counts_bytes: true, ..record }),
     ]);
     shard
@@ -91,7 +108,13 @@ fn with_runs(mut shard: Shard, make: fn(RunUid) -> log::RunBatch) -> Shard {
 fn damaged(folder: &tempfile::TempDir, families: &[Family], make: fn(RunUid) -> log::RunBatch) -> Shard {
     let open = || -> Arc<dyn Disk> { Arc::new(RocksDisk::open(folder.path(), &RocksOptions::default()).unwrap()) };
     with_runs(Shard::on(open()), make).disk.write(Batch::new(), Durability::Flushed).unwrap();
-    let ranges = || families.iter().map(|family| between(GROUP, *family, uid(5), uid(5)));
+    let only = |key: Bytes| (key.clone(), Bytes::from([&key[..], &[0]].concat()));
+    let range = |family: &Family| match family {
+        Family::List => only(ListIndex::List.key(GROUP, "ns", Timestamp(10), uid(5))),
+        Family::Definition => only(definition::key(GROUP, &[0; 32])),
+        _ => between(GROUP, *family, uid(5), uid(5)),
+    };
+    let ranges = || families.iter().map(range);
     let mut files = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
     let file = files.find(|file| file.extension().is_some_and(|end| end == "blob")).unwrap();
     let mut content = fs::read(&file).unwrap();
@@ -169,6 +192,58 @@ fn an_open_run_with_a_damaged_info_step_or_signal_goes_on_as_on_a_good_replica()
 }
 
 #[test]
+fn an_open_run_with_a_damaged_head_is_terminated_as_on_a_good_replica() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut bad, mut good) = (damaged(&folder, &[Family::Head], failing_run), with_runs(Shard::new(), failing_run));
+    assert_eq!(bad.store.load_without_values(uid(5)).unwrap(), good.store.load_without_values(uid(5)).unwrap());
+    assert_eq!(good.store.rebuilt_bytes(uid(5)).unwrap(), None);
+    let (history_bytes, status) = (bad.store.rebuilt_bytes(uid(5)).unwrap(), RunStatus::Terminated);
+    let ended = EventKind::RunEnded { status, output: None, failure: None, principal: None, reason: String::new(), unknown_result: false };
+    let batches = [6, 7].map(|seq| log::RunBatch { history_bytes, ..decision(uid(5), seq, vec![ended.clone()]) }).to_vec();
+    let entries = [entry(9, &log::Record { term: 1, batches, ..log::Record::default() })];
+    assert_eq!(bad.apply(&entries), good.apply(&entries));
+    assert_eq!(bad.store.run_head(uid(5)).unwrap().unwrap().status, status);
+    assert_eq!(bad.digest(), good.digest());
+}
+
+#[test]
+fn a_list_computes_a_damaged_entry_from_its_run() {
+    let (folder, all) = (tempfile::tempdir().unwrap(), RunFilter::all("ns"));
+    let (bad, good) = (damaged(&folder, &[Family::List, Family::Head], large_run), with_runs(Shard::new(), large_run));
+    for limit in [1, 3, 4, 100] {
+        let mut after = None;
+        for _ in 0..20_usize.div_ceil(limit) {
+            let page = bad.store.list_runs(&all, after, limit).unwrap();
+            assert_eq!(page, good.store.list_runs(&all, after, limit).unwrap());
+            after = page.next;
+        }
+    }
+    assert_eq!(bad.store.count_runs(&all, None, 100).unwrap().total(), 20);
+}
+
+#[test]
+fn a_damaged_definition_is_read_from_group_0_and_stops_no_start_after_a_sweep() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut shard, mut batch) = (damaged(&folder, &[Family::Definition], open_run), Batch::new());
+    assert!(shard.store.definition(&[0; 32]).unwrap_err().is_damage());
+    let log::StoredDefinition { digest, workflow, .. } = large_definition();
+    let version = log::StoredWorkflowVersion { digest, workflow, ..Default::default() };
+    let key = KeyWriter::new(SYSTEM_GROUP, Family::WorkflowVersion, 3).text("ns").finish();
+    batch.put(Table::State, key, Bytes::from(version.encode_to_vec()));
+    shard.disk.write(batch, Durability::Buffered).unwrap();
+    assert_eq!(shard.store.definition(&[0; 32]).unwrap(), Some(version.workflow));
+
+    let record = log::Record { term: 1, ..log::Record::default() };
+    let sweep = Some(log::DefinitionSweep { step: 1, begins: true, ..Default::default() });
+    shard.apply(&[entry(8, &log::Record { sweep, ..record.clone() })]);
+    let answers = shard.apply(&[entry(9, &log::Record { batches: vec![open_run(uid(30))], ..record.clone() })]);
+    assert_eq!(answers, [RecordAnswer::Batches(vec![BatchAnswer::Applied])]);
+    assert!(!shard.store.has_definition(&[0; 32]).unwrap());
+    shard.apply(&[entry(10, &log::Record { definitions: vec![large_definition()], ..record })]);
+    assert!(shard.store.has_definition(&[0; 32]).unwrap());
+}
+
+#[test]
 fn a_run_without_a_readable_name_holds_up_no_other_timer_or_message() {
     let folder = tempfile::tempdir().unwrap();
     let (shard, mut batch) = (damaged(&folder, &[Family::Info, Family::History], large_run), Batch::new());
@@ -193,6 +268,7 @@ fn a_damaged_run_is_found_and_shown_with_the_remedy_that_works() {
         assert_eq!(shard.store.shown_summary(uid(5)).unwrap().unwrap().info.uid, uid(5));
     };
     check(&[Family::Head], large_run, "with `quorus runs purge`");
+    check(&[Family::Head], failing_run, "with `quorus runs terminate`");
     check(&[Family::Step], open_run, "with `quorus runs terminate`");
     check(&[Family::Step, Family::History], open_run, "can't be removed");
 }
@@ -205,9 +281,9 @@ proptest! {
         let (world, mut shard) = (World::of(&ops), Shard::new());
         shard.apply(&world.entries);
         for uid in world.runs.keys().chain(&world.purged) {
-            let rebuilt = shard.store.rebuild_head(*uid).unwrap().map(|(head, _)| RunHead { output: None, ..head });
-            prop_assert_eq!(rebuilt, head::get(shard.store.disk(), GROUP, *uid).unwrap().map(|(head, _)| head));
             let disk = shard.store.disk();
+            let stored = head::get(disk, GROUP, *uid).unwrap().map(|(head, notes)| (head, HeadNotes { history_bytes: None, ..notes }));
+            prop_assert_eq!(shard.store.exact_head(*uid).unwrap(), stored);
             let (rows, mut steps) = (rebuilt::run(disk, GROUP, *uid).unwrap(), std::collections::BTreeMap::new());
             step::visit(disk, GROUP, *uid, |step, row| {
                 steps.insert(step, row);

@@ -8,6 +8,7 @@ pub mod sweep;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorus_proto::log;
 use quorus_raft::GroupId;
 
 use super::{
@@ -15,6 +16,7 @@ use super::{
     key::{Family, KeyReader, KeyWriter},
     reader::Reader,
 };
+use crate::{codec, system::SYSTEM_GROUP};
 
 pub fn key(group: GroupId, digest: &[u8; 32]) -> Bytes {
     KeyWriter::new(group, Family::Definition, 32).last(digest).finish()
@@ -22,6 +24,17 @@ pub fn key(group: GroupId, digest: &[u8; 32]) -> Bytes {
 
 pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, digest: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
     reader.read(&key(group, digest))
+}
+
+/// Searches all versions of workflows in group 0, which is on the same disk.
+pub(crate) fn original(reader: &(impl Reader + ?Sized), digest: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
+    let mut found = None;
+    reader.visit(&KeyWriter::new(SYSTEM_GROUP, Family::WorkflowVersion, 0).range(), |_, value| {
+        let version: log::StoredWorkflowVersion = codec::decode("workflow version", Bytes::copy_from_slice(value))?;
+        found = (version.digest[..] == digest[..]).then_some(version.workflow);
+        Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(found)
 }
 
 /// Returns at most `limit` digests of stored definitions.

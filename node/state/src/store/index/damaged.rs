@@ -3,18 +3,23 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorus_engine::RunUid;
+use quorus_engine::{RunHead, RunUid};
 
 use super::{
     list::{self, RunSummary},
     listed::ListIndex,
+    open, rebuilt,
+    search::Field,
 };
-use crate::store::{
-    ShardStore, StoreError,
-    key::{Family, KeyReader, KeyWriter},
-    neighbours::between,
-    reader::Reader,
-    unless_damaged,
+use crate::{
+    codec::HeadNotes,
+    store::{
+        ShardStore, StoreError,
+        key::{Family, KeyReader, KeyWriter},
+        neighbours::between,
+        payload::{self, PayloadKind},
+        reader::Reader,
+    },
 };
 
 /// The number of runs that one call reads.
@@ -60,11 +65,34 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn shown_summary(&self, uid: RunUid) -> Result<Option<RunSummary>, StoreError> {
-        if let Some(stored) = unless_damaged(list::summary(&*self.disk().view(), self.group(), uid))? {
-            return Ok(stored);
-        }
-        let head = self.rebuild_head(uid).map_err(|error| self.name_damaged(uid, error))?;
-        Ok(self.info_without_input(uid)?.zip(head).map(|(info, (head, _))| RunSummary { info, head }))
+        list::shown(&*self.disk().view(), self.group(), uid).map_err(|error| self.name_damaged(uid, error))
+    }
+
+    /// The `history_bytes` that a decision must have if the head of its run is damaged; otherwise `None`.
+    ///
+    /// # Errors
+    /// If this replica could not apply the decision.
+    pub fn rebuilt_bytes(&self, uid: RunUid) -> Result<Option<u64>, StoreError> {
+        let Some(run) = self.removable(uid)?.filter(|run| run.is_rebuilt) else { return Ok(None) };
+        self.exact_head(uid)?;
+        Ok(Some(run.counted_bytes))
+    }
+
+    /// Computes the stored head of a run and its notes, except `history_bytes`.
+    pub(crate) fn exact_head(&self, uid: RunUid) -> Result<Option<(RunHead, HeadNotes)>, StoreError> {
+        let (disk, group) = (self.disk(), self.group());
+        let Some(info) = self.info_without_input(uid)? else { return Ok(None) };
+        let run = rebuilt::run(disk, group, uid)?;
+        let has = |key: Bytes| Reader::read(disk, &key).map(|row| row.is_some());
+        let steps_open: u32 = run.steps.values().map(|(state, _)| u32::from(open::is_open(state))).sum();
+        let notes = HeadNotes {
+            has_output: has(payload::key(group, uid, PayloadKind::Output))?,
+            steps_open: open::entries_of_steps(disk, group, uid)?.is_empty().then_some(steps_open),
+            history_bytes: None,
+            indexed: has(ListIndex::Search(Field::RunId, &info.run_id).key(group, &info.namespace, run.head.started_at, uid))?,
+            values: run.values,
+        };
+        Ok(Some((run.head, notes)))
     }
 
     /// Adds the name of the run and the remedy to an error of damage.

@@ -28,7 +28,7 @@ use self::scan::Scan;
 use crate::{
     codec,
     query::{Condition, RunFilter, RunRow},
-    store::{StoreError, head, info, key::KeyReader, reader::Reader},
+    store::{StoreError, head, index::rebuilt, info, key::KeyReader, reader::Reader, unless_damaged},
 };
 
 /// How many keys one call for one shard reads at most. If the filter matches few runs, the page may be short or even empty, and its
@@ -238,6 +238,21 @@ pub fn summary(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> 
     Ok(Some(RunSummary { info, head }))
 }
 
+/// Like [`summary`], but the history replaces a damaged head.
+pub(crate) fn shown(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<Option<RunSummary>, StoreError> {
+    if let Some(stored) = unless_damaged(summary(reader, group, uid))? {
+        return Ok(stored);
+    }
+    let head = rebuilt::run(reader, group, uid)?.head;
+    Ok(info::get(reader, group, uid)?.map(|info| RunSummary { info, head }))
+}
+
+/// Computes a list entry from its run.
+fn computed_row(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<RunRow, StoreError> {
+    let RunSummary { info, head } = shown(reader, group, uid)?.ok_or(StoreError::Missing { what: "head or info", uid })?;
+    Ok(row_of(&info, &head))
+}
+
 /// The parts of list entries that a filter reads. The others stay empty, because decoding them would take most of the time.
 #[derive(Clone, Copy)]
 struct Needed {
@@ -275,9 +290,7 @@ fn row(reader: &(impl Reader + ?Sized), group: GroupId, cursor: RunCursor, value
     let entry = needed.decode(value).map_err(|source| codec::CodecError::Malformed { what: "run list entry", source })?;
     let has_errors = !entry.error_type.is_empty() || entry.repaired || entry.status() == log::RunStatus::NeedsAttention;
     if entry.run_id.is_empty() || (needed.errors && has_errors && !entry.indexed) {
-        let RunSummary { info, head } =
-            summary(reader, group, cursor.uid)?.ok_or(StoreError::Missing { what: "head or info", uid: cursor.uid })?;
-        return Ok(row_of(&info, &head));
+        return computed_row(reader, group, cursor.uid);
     }
     Ok(RunRow {
         uid: cursor.uid,

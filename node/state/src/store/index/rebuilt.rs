@@ -2,8 +2,8 @@
 //!
 //! The failed read has reported the damage, so the replica is still replaced if a good one exists.
 //!
-//! Invariant: an info, a step or a signal equals the stored row, so records may be applied to it. A head does not: the history
-//! doesn't tell whether the run counts for a quota.
+//! Invariant: an info, a step or a signal equals the stored row, so records may be applied to it. For a head, the record must
+//! bring the bytes of the history, because nothing else tells whether the run counts for a quota.
 
 use std::{collections::BTreeMap, convert::Infallible, ops::ControlFlow};
 
@@ -25,6 +25,8 @@ pub(crate) struct Rebuilt {
     pub(crate) signals: BTreeMap<SignalKey, SignalState>,
     /// The bytes of the history's chunks.
     pub(crate) bytes: u64,
+    /// The number of rows with values.
+    pub(crate) values: u32,
 }
 
 /// Folds the history of a run.
@@ -51,6 +53,7 @@ pub(crate) fn run(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) 
     for (state, values) in run.steps.values_mut() {
         *values = StepValues { input: take_place(&mut state.input), output: take_place(&mut state.output) };
     }
+    run.values = places.values().map(|(at, _)| if let ValueAt::Row(number) = at { *number } else { 0 }).max().unwrap_or(0);
     (run.head.output, run.bytes) = (None, bytes);
     Ok(run)
 }

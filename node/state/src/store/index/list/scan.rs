@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use quorus_raft::GroupId;
 
-use super::{Extent, Needed, RunCursor, position, row};
+use super::{Extent, Needed, RunCursor, computed_row, position, row};
 use crate::{
     query::{RunFilter, RunRow},
     store::{
@@ -14,7 +14,9 @@ use crate::{
             listed::ListIndex,
             search::{self, Coverage},
         },
+        key::{Family, KeyReader, KeyWriter},
         reader::Reader,
+        unless_damaged,
     },
 };
 
@@ -63,19 +65,44 @@ impl<'a, R: Reader + ?Sized> Scan<'a, R> {
             return self.at_positions(after, extent, |after, count| self.positions(source, after, count), visit);
         }
         let (mut next, mut last, mut enough) = (None, None, false);
-        self.keys(source, after, |cursor, entry| {
+        let scanned = self.keys(source, after, |cursor, entry| {
             if enough || extent.keys_left == 0 {
                 next = last;
                 return Ok(ControlFlow::Break(()));
             }
-            extent.keys_left -= 1;
-            last = Some(cursor);
             if let Some(row) = self.matching(cursor, entry)? {
                 enough = visit(row)?.is_break();
             }
+            extent.keys_left -= 1;
+            last = Some(cursor);
             Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(next)
+        });
+        match unless_damaged(scanned)? {
+            Some(()) => Ok(next),
+            None if enough || extent.keys_left == 0 => Ok(last),
+            None => self.at_positions(last.or(after), extent, |after, count| self.positions_by_workflow(after, count), visit),
+        }
+    }
+
+    /// The next positions of the list, from the index by workflow. A scan of the list can't pass a damaged entry.
+    fn positions_by_workflow(&self, after: Option<RunCursor>, count: usize) -> Result<Vec<RunCursor>, StoreError> {
+        let (mut from, end) = KeyWriter::new(self.group, Family::WorkflowRun, 0).text(&self.filter.namespace).range();
+        let mut runs = Vec::new();
+        loop {
+            let mut next: Option<String> = None;
+            self.reader.visit(&(from, end.clone()), |key, _| {
+                let mut parts = KeyReader::new(key)?;
+                parts.text()?;
+                next = Some(parts.text()?);
+                Ok(ControlFlow::Break(()))
+            })?;
+            let Some(workflow) = next else { return Ok(runs) };
+            let source = ListIndex::Workflow(&workflow);
+            runs.extend(self.positions(source, after, count)?);
+            runs.sort_unstable();
+            runs.truncate(count);
+            (_, from) = source.prefix(self.group, &self.filter.namespace).range();
+        }
     }
 
     /// Scans the runs that `following` names. It returns at most so many positions after one, in the order of the list.
@@ -163,7 +190,7 @@ impl<'a, R: Reader + ?Sized> Scan<'a, R> {
         // A part of the list is read several times as fast as single entries, unless it has many other runs.
         let (mut left, mut others) = (runs, 0);
         let end: Bytes = [key(last).as_ref(), &[0]].concat().into();
-        self.reader.visit(&(key(first), end), |key_found, value| {
+        let scanned = self.reader.visit(&(key(first), end), |key_found, value| {
             let Some((run, rest)) = left.split_first() else { return Ok(ControlFlow::Break(())) };
             if position(key_found)? == *run {
                 rows.extend(self.matching(*run, value)?);
@@ -172,10 +199,13 @@ impl<'a, R: Reader + ?Sized> Scan<'a, R> {
                 others += 1;
             }
             Ok(if left.is_empty() || others > runs.len() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
+        });
+        unless_damaged(scanned)?;
         for run in left {
-            let entry = self.reader.read(&key(run))?.ok_or(StoreError::Missing { what: "list entry", uid: run.uid })?;
-            rows.extend(self.matching(*run, &entry)?);
+            rows.extend(match unless_damaged(self.reader.read(&key(run)))? {
+                Some(entry) => self.matching(*run, &entry.ok_or(StoreError::Missing { what: "list entry", uid: run.uid })?)?,
+                None => Some(computed_row(self.reader, self.group, run.uid)?).filter(|row| self.filter.matches(row)),
+            });
         }
         Ok(rows)
     }
