@@ -133,9 +133,18 @@ impl Scene {
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
-        if [Feature::Secure, Feature::Splits, Feature::Triggers, Feature::Functions, Feature::Once, Feature::Stops]
-            .into_iter()
-            .any(|feature| scene.features.has(feature))
+        if [
+            Feature::Secure,
+            Feature::Splits,
+            Feature::Triggers,
+            Feature::Functions,
+            Feature::Once,
+            Feature::Stops,
+            Feature::Doubts,
+            Feature::Pruning,
+        ]
+        .into_iter()
+        .any(|feature| scene.features.has(feature))
         {
             // The first format has no certificates, splits, templates or journals.
             scene.formats_hidden_for = None;

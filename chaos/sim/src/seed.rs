@@ -19,8 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::features::sets;
 use super::{
     features::{
-        Feature, Features, admin, erasures, formats::HiddenFormats, functions, once, restore::Restores, secure, settled, sickness, splits,
-        triggers,
+        Feature, Features, admin, formats::HiddenFormats, functions, once, restore::Restores, secure, settled, sickness, splits, triggers,
     },
     harvest::{self, ReplicaState},
     load::{crowd, random::Random, work},
@@ -190,8 +189,8 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     if scene.features.has(Feature::Secure) {
         outcome.seen.extend(admin::seen(&world)?);
     }
-    if erasures::is_active(&scene) {
-        outcome.seen.insert("erasures.done".to_owned(), story.look(|told| told.erasures_done));
+    if once::has_doubts(&scene) {
+        judged.add(once::judge_doubts(&evidence, &mut outcome.seen));
     }
     if once::is_active(&scene) {
         judged.add(once::judge(&evidence, &mut outcome.seen));
@@ -230,6 +229,7 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
             judged.add(invariants::i21_progress::judge(&rounds));
         }
     }
+    outcome.seen.extend(story.look(|told| told.counts.clone()));
     for invariant in judged.invariants.iter().filter(|invariant| invariant.verdict == Verdict::Violated) {
         let first = invariant.violations.first().map(|violation| violation.summary.as_str()).unwrap_or_default();
         outcome.violations.push(format!("{}: {} ({} in all), for example: {first}", invariant.id, invariant.title, invariant.violated));

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use quorus_check::record::{Ending, Fault, Operation};
-use quorus_sdk::LedgerEntry;
+use quorus_sdk::{LedgerEntry, v1};
 use sha2::{Digest as _, Sha256};
 
 use super::world::chance;
@@ -32,8 +32,12 @@ pub(super) struct StoryContent {
     ended: BTreeMap<u64, String>,
     /// Number of hosts that have finished their load.
     pub(super) clients_done: u64,
-    /// How often a node has reported a finished erasure.
-    pub(super) erasures_done: u64,
+    /// What features have counted for `seen:`.
+    pub(super) counts: BTreeMap<String, u64>,
+    /// The starts that the permanent clients have sent.
+    pub(super) starts: Vec<v1::StartRunRequest>,
+    /// The first idempotency key of each task of their workflows, by the uid of the run and the step.
+    pub(super) keys: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 /// Simulated time since the beginning.
@@ -115,9 +119,25 @@ impl Story {
         self.0.lock().clients_done += 1;
     }
 
-    /// Adds to the count of finished erasures, one for each node.
-    pub(super) fn erased(&self, node_count: usize) {
-        self.0.lock().erasures_done += node_count as u64;
+    /// Adds to a count of `seen:`.
+    pub(super) fn count(&self, name: &str, more: usize) {
+        *self.0.lock().counts.entry(name.to_owned()).or_default() += more as u64;
+    }
+
+    /// Keeps a start, so that it can be repeated after a restore.
+    pub(super) fn keep_start(&self, start: v1::StartRunRequest) {
+        self.0.lock().starts.push(start);
+    }
+
+    /// Records the idempotency key that a worker got.
+    pub(super) fn keep_key(&self, task: &v1::Task) {
+        self.0
+            .lock()
+            .keys
+            .entry(task.run_uid.clone())
+            .or_default()
+            .entry(task.step.clone())
+            .or_insert_with(|| task.idempotency_key.clone());
     }
 
     /// Gives read access to the record.

@@ -8,7 +8,7 @@ use quorus_chaos_base::random::Rng;
 use quorus_node_state::archive::{Mark, Storages};
 use quorus_sdk::{Client, Options, v1};
 
-use super::{restore, secure, storage};
+use super::{keys, restore, secure, storage};
 use crate::{
     load::work,
     plan,
@@ -50,12 +50,12 @@ pub(crate) fn shown() -> Vec<Shown> {
     SHOWN.lock().clone()
 }
 
-/// Begins the backup, and watches it. In a restored cluster, it releases the cluster instead. Never returns.
+/// Begins the backup, and watches it. In a restored cluster, it releases the cluster and repeats lost starts instead. Never returns.
 pub(crate) async fn run(scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let client = Client::new(Options { endpoints: scene.endpoints(0), try_timeout: TRY_WITHIN, ..secure::client_options() })?;
     if restore::has_begun() {
         work::insist(&format!("{HOST}: release"), &story, || client.release_cluster(v1::ReleaseClusterRequest::default())).await;
-        return std::future::pending().await;
+        return keys::send(&client, &story).await;
     }
     // A clock that jumps ahead lets files expire early.
     let jumps = scene.faults.iter().any(|fault| fault.what.kind() == plan::CLOCK_JUMP);

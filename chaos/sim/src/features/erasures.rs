@@ -29,7 +29,7 @@ pub(crate) async fn run(scene: Arc<Scene>, story: Story) -> turmoil::Result {
         tokio::time::sleep(EVERY).await;
         if let (Ok(_), Ok(erasure)) = (started, client.get_erasure(v1::GetErasureRequest {}).await) {
             story.note(format_args!("erasure: {:?}", erasure.nodes.iter().map(v1::NodeErasure::state).collect::<Vec<_>>()));
-            story.erased(erasure.nodes.iter().filter(|node| node.state() == v1::ErasureState::Done).count());
+            story.count("erasures.done", erasure.nodes.iter().filter(|node| node.state() == v1::ErasureState::Done).count());
         }
     }
     std::future::pending().await

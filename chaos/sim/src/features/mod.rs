@@ -7,12 +7,14 @@
 //! - `regions` and `addresses`: the features that put hosts into regions and that change the addresses
 //!   of nodes, each with its faults and checks.
 //! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
-//!   `restore` makes new clusters from it.
+//!   `restore` makes new clusters from it, and `keys` repeats lost starts.
 //! - `sickness`: the feature in which nodes are sick but alive, and the check that a healthy majority makes progress.
 //! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
-//! - `once`: the feature in which tasks of the load have `on_crash: fail`, and their workers die or are cut off.
+//! - `once`: the feature in which tasks of the load have `on_crash: fail`, and their workers die or are cut off. With the feature
+//!   `doubts`, such tasks are stopped in child runs that have a `retry`, and in runs whose steps are then skipped.
+//! - `pruning`: the feature in which sets are pruned across namespaces during the faults.
 //! - `stops`: the feature in which attempts of the load are ended from outside, are slow to stop, and are undone.
 //! - `early-purges`: logs are purged after each flush of the state, as under a heavy load, and by `erasures`.
 //! - `restarts`: the feature in which background tasks end during the faults.
@@ -28,9 +30,11 @@ pub(crate) mod changes;
 pub(crate) mod erasures;
 pub(crate) mod formats;
 pub(crate) mod functions;
+pub(crate) mod keys;
 pub(crate) mod members;
 pub(crate) mod once;
 pub(crate) mod operator;
+pub(crate) mod pruning;
 pub(crate) mod regions;
 pub(crate) mod restarts;
 pub(crate) mod restore;
@@ -78,11 +82,15 @@ pub(super) enum Feature {
     Once,
     /// Attempts of the load are ended from outside, are slow to stop, and are undone.
     Stops,
+    /// Tasks with `on_crash: fail` have unknown results, under the retry of a parent and under skips.
+    Doubts,
+    /// Sets are pruned across namespaces.
+    Pruning,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
-/// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 14] = [
+/// it is divided by the first. Features whose first numbers have no common divisor occur in all combinations.
+const ALL: [(Feature, &str, u64, u64); 16] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -111,6 +119,10 @@ const ALL: [(Feature, &str, u64, u64); 14] = [
     (Feature::Once, "once", 37, 32),
     // Seeds 29, 76, 123 and so on.
     (Feature::Stops, "stops", 47, 29),
+    // Seeds 18, 27, 36 and so on.
+    (Feature::Doubts, "doubts", 9, 0),
+    // Seeds 16, 25, 34 and so on.
+    (Feature::Pruning, "pruning", 9, 7),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

@@ -1,12 +1,17 @@
 //! The feature in which tasks of the load have `on_crash: fail`. They meet all faults of the seed, and further faults of workers.
 //!
 //! I23 checks that none is repeated, and I7 that an interrupted one counts as in doubt.
+//!
+//! The feature `doubts` adds workflows in which a failed step stops such tasks. Neither a parent's retry nor a skip may repeat them.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use quorus_chaos_base::random::Rng;
 use quorus_check::{InvariantResult, invariants::i23_at_most_once, record::Evidence};
-use quorus_sdk::{LedgerEvent, v1::EventType};
+use quorus_sdk::{
+    Client, LedgerEvent,
+    v1::{self, EventType},
+};
 
 use super::Feature;
 use crate::{
@@ -69,6 +74,59 @@ pub(crate) fn judge(evidence: &Evidence, seen: &mut BTreeMap<String, u64>) -> In
     }
     seen.extend([("once.begun".to_owned(), begun as u64), ("once.interrupted".to_owned(), interrupted as u64)]);
     i23_at_most_once::judge(evidence, is_once)
+}
+
+/// Two tasks with `on_crash: fail`, and one whose failure stops them.
+macro_rules! stopped {
+    () => {
+        "
+    - {id: pay, task: {type: work, on_crash: fail}, with: {ms: 9000}}
+    - {id: mail, task: {type: work, on_crash: fail}, with: {ms: 9000}}
+    - {id: fails, task: {type: work}, with: {ms: 2000, fails: 99}, retry: {max_attempts: 1}}"
+    };
+}
+
+/// The workflow whose steps clients skip.
+pub(crate) const HELD: &str = "held";
+const DOUBTS: [(&str, &str); 3] = [
+    ("stopped", stopped!()),
+    ("retrying", " [{id: child, workflow: {name: stopped}, retry: {max_attempts: 3, initial_interval: 500ms, jitter: none}}]"),
+    (HELD, concat!(stopped!(), "\n  on_failure: hold")),
+];
+
+/// Not with a restore, as in [`is_active`].
+pub(crate) fn has_doubts(scene: &Scene) -> bool {
+    scene.features.has(Feature::Doubts) && !scene.features.has(Feature::Backup)
+}
+
+/// The workflows that this seed adds to the load. Those that are listed twice are started more often.
+pub(crate) fn workflows(scene: &Scene) -> Vec<(&'static str, &'static str)> {
+    if has_doubts(scene) { [&DOUBTS[..], &DOUBTS[1..]].concat() } else { Vec::new() }
+}
+
+/// Skips the steps of a run of [`HELD`] one by one. Returns false if it is too early for that.
+pub(crate) async fn skip_all(client: &Client, run_id: &str) -> bool {
+    let Ok(run) = client.get_run(v1::GetRunRequest { run_id: run_id.to_owned(), ..Default::default() }).await else { return true };
+    if run.status() != v1::RunStatus::NeedsAttention {
+        return false;
+    }
+    for step in ["fails", "pay", "mail"] {
+        let (run_id, step, reason) = (run_id.to_owned(), step.to_owned(), "checked".to_owned());
+        if client.skip_step(v1::SkipStepRequest { run_id, step, reason, ..Default::default() }).await.is_ok() {
+            // A task that the skip has started again gets the time to begin.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    }
+    true
+}
+
+/// Judges the stopped tasks. Counts their unknown results by the workflow that a client has started, and the skips.
+pub(crate) fn judge_doubts(evidence: &Evidence, seen: &mut BTreeMap<String, u64>) -> InvariantResult {
+    let (result, unknown) = i23_at_most_once::judge_unknown(evidence, |step| matches!(step, "pay" | "mail"));
+    seen.extend(DOUBTS.map(|(name, _)| (format!("doubts.{name}"), unknown.get(name).copied().unwrap_or(0))));
+    let events = evidence.histories().into_values().filter(|run| run.workflow == HELD).flat_map(|run| &run.events);
+    seen.insert("doubts.skips".to_owned(), events.filter(|event| event.r#type() == EventType::Repaired).count() as u64);
+    result
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! 2. The files of each moment must cover the time that the status showed then. Some of these times are restored from them.
 //! 3. All hosts die. The first machine gets an empty disk, and its node restores a time from the middle of the run. The
 //!    operator releases it, and new workers must finish its runs.
+//! 4. Lost starts are repeated, and must get their idempotency keys again.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -31,7 +32,7 @@ use quorus_raft::disk::{Disk, MemoryDisk};
 
 use super::{
     backup::{self, Shown},
-    secure, storage,
+    keys, secure, storage,
 };
 use crate::{
     harvest,
@@ -161,16 +162,19 @@ impl Restores {
             }
             self.attempts = new.iter().filter(|entry| entry.event == quorus_sdk::LedgerEvent::Begin).count();
         });
+        if self.failures.is_empty() {
+            let meant_as_new = keys::repeat_lost(&world.story, &runs_on(world, &disk)?);
+            run_until(world, ENDED_WITHIN, |world| Ok(keys::are_sent() && open_runs(world, &disk)? == 0))?;
+            let new = runs_on(world, &disk)?;
+            let runs = [evidence.histories().into_values().collect(), new.iter().collect()];
+            self.failures = keys::judge(&world.scene, &world.story, runs, &meant_as_new);
+        }
         Ok(())
     }
 
     /// Reads a restored cluster from its disk.
     fn add(&mut self, world: &World, evidence: &Evidence, shown: &Shown, disk: &Arc<dyn Disk>) -> anyhow::Result<()> {
-        let mut runs: Vec<RecordedRun> = Vec::new();
-        for shard in 1..=world.scene.shards {
-            let parts = export_replica(disk.clone(), 1, shard).with_context(|| format!("exporting the restored shard {shard}"))?;
-            runs.extend(Replica::from_parts(parts.into_iter().map(Ok))?.runs);
-        }
+        let runs = runs_on(world, disk)?;
         world.story.note(format_args!("{} is restored, with {} runs", name(shown.mark), runs.len()));
         let security = SystemStore::open(disk.clone())?.cluster().map(|cluster| cluster.trust.security);
         if secure::credentials().is_some() && security != Some(Security::Secure) {
@@ -182,6 +186,16 @@ impl Restores {
         self.clusters.push(Restored { time: name(shown.mark), complete_us: jumps.fold(of_mark, u64::min), shown_us: shown.at_us, runs });
         Ok(())
     }
+}
+
+/// The runs of a restored cluster.
+fn runs_on(world: &World, disk: &Arc<dyn Disk>) -> anyhow::Result<Vec<RecordedRun>> {
+    let mut runs = Vec::new();
+    for shard in 1..=world.scene.shards {
+        let parts = export_replica(disk.clone(), 1, shard).with_context(|| format!("exporting the restored shard {shard}"))?;
+        runs.extend(Replica::from_parts(parts.into_iter().map(Ok))?.runs);
+    }
+    Ok(runs)
 }
 
 /// True if the names of the files say that a time can be restored.

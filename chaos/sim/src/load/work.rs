@@ -25,7 +25,7 @@ use tonic::Code;
 
 use super::site;
 use crate::{
-    features::{admin, once, secure, stops},
+    features::{admin, once, pruning, secure, stops},
     scene::{self, Scene},
     story::{self, Story},
 };
@@ -36,6 +36,8 @@ const CALL_WITHIN: Duration = Duration::from_secs(12);
 const TRY_WITHIN: Duration = Duration::from_secs(4);
 /// How often a client sends a request with the same request id while its outcome is unknown.
 const ASKS: u32 = 3;
+/// How long a client waits until it looks whether a run is held.
+const SKIP_AFTER: Duration = Duration::from_secs(8);
 
 /// The workflows, as name and steps.
 const WORKFLOWS: [(&str, &str); 10] = [
@@ -180,6 +182,7 @@ pub(crate) async fn run_worker(number: u64, scene: Arc<Scene>, story: Story) -> 
 const SLICE_MS: u64 = 400;
 
 async fn work(context: TaskContext, worker: String, story: Story) -> Result<Value, TaskError> {
+    story.keep_key(context.task());
     let input: Value = context.input()?;
     let number = |name: &str| input.get(name).and_then(Value::as_u64).unwrap_or_default();
     let mut left = number("ms");
@@ -208,6 +211,11 @@ async fn work(context: TaskContext, worker: String, story: Story) -> Result<Valu
 pub(crate) async fn run_client(number: u64, scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let mut person = Person::new(number, scene.clone(), story.clone())?;
     person.define(&scene).await;
+    let mut pruner = None;
+    if number == 1 && pruning::is_active(&scene) {
+        let options = Options { endpoints: scene.endpoints(0), timeout: CALL_WITHIN, try_timeout: TRY_WITHIN, ..secure::client_options() };
+        pruner = Some(tokio::task::spawn_local(pruning::run(Client::new(options)?, scene.clone(), story.clone())));
+    }
     let until = tokio::time::Instant::now() + scene.turmoil;
     let pace = person.dice.between(600, 3000);
     while tokio::time::Instant::now() < until {
@@ -216,6 +224,9 @@ pub(crate) async fn run_client(number: u64, scene: Arc<Scene>, story: Story) -> 
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
     person.send_all_signals().await;
+    if let Some(pruner) = pruner {
+        pruner.await?;
+    }
     story.note(format_args!("{} has nothing more to do", scene::client(number)));
     story.client_done();
     std::future::pending().await
@@ -236,6 +247,7 @@ struct Person {
     runs: Vec<String>,
     signals: VecDeque<(Duration, String)>,
     cancels: VecDeque<(Duration, String)>,
+    skips: VecDeque<(Duration, String)>,
 }
 
 impl Person {
@@ -259,10 +271,11 @@ impl Person {
             client,
             retried,
             dice,
-            workflows: [&WORKFLOWS[..], stops::workflows(&scene)].concat(),
+            workflows: [&WORKFLOWS[..], stops::workflows(&scene), &once::workflows(&scene)[..]].concat(),
             runs: Vec::new(),
             signals: VecDeque::new(),
             cancels: VecDeque::new(),
+            skips: VecDeque::new(),
         })
     }
 
@@ -296,6 +309,12 @@ impl Person {
                 let request = v1::CancelRunRequest { run_id: run_id.clone(), ..Default::default() };
                 let client = self.client.clone();
                 self.ask(Call::Cancel { run_id }, || client.cancel_run(request.clone())).await;
+            }
+        } else if self.skips.front().is_some_and(|(due, _)| *due <= now) {
+            if let Some((_, run_id)) = self.skips.pop_front()
+                && !once::skip_all(&self.client, &run_id).await
+            {
+                self.skips.push_back((story::now() + SKIP_AFTER, run_id));
             }
         } else if !self.runs.is_empty() && self.dice.percent(35) {
             let run_id = self.dice.one_of(&self.runs).clone();
@@ -331,6 +350,7 @@ impl Person {
             input: Some(input),
             ..Default::default()
         };
+        self.story.keep_start(request.clone());
         let client = self.client.clone();
         let start = || {
             let (client, request) = (client.clone(), request.clone());
@@ -340,6 +360,8 @@ impl Person {
         if matches!(workflow, "signalled" | "early") && done != Some(false) {
             let due = story::now() + Duration::from_millis(self.dice.between(0, 6_000));
             self.signals.push_back((due, run_id.clone()));
+        } else if workflow == once::HELD {
+            self.skips.push_back((story::now() + SKIP_AFTER, run_id.clone()));
         } else if self.dice.percent(6) {
             let due = story::now() + Duration::from_millis(self.dice.between(0, 6_000));
             self.cancels.push_back((due, run_id.clone()));
