@@ -4,7 +4,7 @@ use clap::Subcommand;
 use quorus_sdk::v1;
 
 use crate::{
-    base::{Failure, Format, Globals, client, overrides::Override},
+    base::{Failure, Globals, client, overrides::Override},
     definitions::resource,
     output::{render, table::table, term, text::age},
 };
@@ -52,9 +52,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Apply { file } => resource::apply_all::<v1::Calendar>(globals, &file).await,
         Command::List => {
             let answer = client::connect(globals)?.list_calendars(v1::ListCalendarsRequest::default()).await?;
-            if answer.calendars.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no calendars; see `quorus calendars apply --help`");
-            }
+            term::remark_if_empty(globals, &answer.calendars, "no calendars; see `quorus calendars apply --help`");
             let header = ["CALENDAR", "DAYS", "TIME ZONE", "HOLDS CHANGES", "AGE"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.calendars.iter().map(row)))
         }

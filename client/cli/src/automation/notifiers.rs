@@ -7,7 +7,7 @@ use quorus_sdk::{
 };
 
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     definitions::resource,
     output::{
         render,
@@ -67,9 +67,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Apply { file } => resource::apply_all::<v1::Notifier>(globals, &file).await,
         Command::List => {
             let answer = client::connect(globals)?.list_notifiers(v1::ListNotifiersRequest::default()).await?;
-            if answer.notifiers.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no notifiers, so no messages are sent; see `quorus notifiers apply --help`");
-            }
+            term::remark_if_empty(globals, &answer.notifiers, "no notifiers, so no messages are sent; see `quorus notifiers apply --help`");
             let header = ["NOTIFIER", "ON", "MATCH", "TO", "AGE"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.notifiers.iter().map(row)))
         }

@@ -2,7 +2,7 @@
 
 use quorus_sdk::{Client, v1};
 
-use super::{Failure, Format, Globals, client};
+use super::{Failure, Globals, client};
 use crate::output::{render, table, term};
 
 #[derive(Debug, clap::Subcommand)]
@@ -15,9 +15,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     let Command::List = command;
     let answer = client::connect(globals)?.list_namespaces(v1::ListNamespacesRequest {}).await?;
-    if answer.namespaces.is_empty() && globals.output == Format::Table {
-        term::remark(globals, "no namespace that you may read is in use; see `quorus apply -f FILE`");
-    }
+    term::remark_if_empty(globals, &answer.namespaces, "no namespace that you may read is in use; see `quorus apply -f FILE`");
     let rows = || table::table(["NAME"], answer.namespaces.iter().map(|namespace| [namespace.name.clone()]));
     term::print_as(globals, || render::value(&answer), rows)
 }

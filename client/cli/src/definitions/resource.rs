@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     base::{
-        Failure, Format, Globals, client,
+        Failure, Globals, client,
         namespaces::{Listed, Scope},
     },
     output::term,
@@ -109,9 +109,7 @@ pub(crate) async fn list_all<M: Name, S>(
 ) -> Result<Listed<S>, Failure> {
     let (client, kind) = (client::connect(globals)?, Kind::of::<M>());
     let listed = scope.list(&client, usize::MAX, async |namespace, token, _| page(&client, namespace, token).await).await?;
-    if listed.entries.is_empty() && globals.output == Format::Table {
-        term::remark(globals, &format!("no {kind}s {}; see `quorus {kind}s {command} --help`", scope.place(&client)));
-    }
+    term::remark_if_empty(globals, &listed.entries, &format!("no {kind}s {}; see `quorus {kind}s {command} --help`", scope.place(&client)));
     Ok(listed)
 }
 

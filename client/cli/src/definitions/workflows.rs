@@ -93,9 +93,7 @@ pub(crate) async fn all(client: &Client, scope: Scope) -> Result<Listed<v1::Work
 async fn list(globals: &Globals, scope: Scope) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let Listed { entries: workflows, namespaces, .. } = all(&client, scope).await?;
-    if workflows.is_empty() && globals.output == Format::Table {
-        term::remark(globals, &format!("no workflows {}; see `quorus apply -f FILE`", scope.place(&client)));
-    }
+    term::remark_if_empty(globals, &workflows, &format!("no workflows {}; see `quorus apply -f FILE`", scope.place(&client)));
     let value = || json!({"workflows": workflows.iter().map(render::value).collect::<Vec<_>>()});
     let header = ["NAME", "VERSION", "STEPS", "AGE", "STATE", "DESCRIPTION"];
     term::print_as(globals, value, || scope.table(table::table(header, workflows.iter().map(row)), &namespaces))

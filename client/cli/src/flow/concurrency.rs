@@ -5,7 +5,7 @@ use quorus_sdk::v1;
 use serde_json::json;
 
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     output::{render, table::table, term},
 };
 
@@ -33,9 +33,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         }
         request.page_token = page.next_page_token;
     }
-    if keys.is_empty() && globals.output == Format::Table {
-        term::remark(globals, "no concurrency key is held");
-    }
+    term::remark_if_empty(globals, &keys, "no concurrency key is held");
     let value = || json!({"keys": keys.iter().map(render::value).collect::<Vec<_>>()});
     let header = ["WORKFLOW", "KEY", "HELD", "LIMIT", "WAITING", "HOLDERS"];
     term::print_as(globals, value, || table(header, keys.iter().map(row)))

@@ -6,7 +6,7 @@ use quorus_sdk::v1;
 
 use super::queues;
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     definitions::resource,
     output::{
         render,
@@ -62,9 +62,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     match command {
         Command::List => {
             let answer = client::connect(globals)?.list_limits(v1::ListLimitsRequest::default()).await?;
-            if answer.limits.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no limits; see `quorus limits apply -f FILE`");
-            }
+            term::remark_if_empty(globals, &answer.limits, "no limits; see `quorus limits apply -f FILE`");
             queues::missing(&answer.missing_nodes);
             term::print_as(globals, || render::value(&answer), || list(&answer))
         }
@@ -75,9 +73,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         }
         Command::Usage => {
             let answer = client::connect(globals)?.list_limits(v1::ListLimitsRequest { usage: true, ..Default::default() }).await?;
-            if answer.namespaces.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no namespace uses anything");
-            }
+            term::remark_if_empty(globals, &answer.namespaces, "no namespace uses anything");
             queues::missing(&answer.missing_nodes);
             term::print_as(globals, || render::value(&answer), || namespaces(&answer))
         }
@@ -94,9 +90,7 @@ pub(crate) async fn run_breakers(command: BreakerCommand, globals: &Globals) -> 
             answer.limits.retain(|status| spec(status).breaker.is_some());
             let rows: Vec<_> =
                 answer.limits.iter().flat_map(|status| status.uses.iter().map(|used| breaker_row(&name(status), used))).collect();
-            if rows.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no breaker has seen an attempt lately");
-            }
+            term::remark_if_empty(globals, &rows, "no breaker has seen an attempt lately");
             let header = ["LIMIT", "KEY", "STATE", "FAILURES", "OUTCOMES", "PROBES FROM"];
             term::print_as(globals, || render::value(&answer), || table(header, rows))
         }

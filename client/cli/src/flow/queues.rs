@@ -4,7 +4,7 @@ use clap::Subcommand;
 use quorus_sdk::v1;
 
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     output::{
         render,
         table::{facts, table},
@@ -44,9 +44,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::List => {
             let answer = client.list_queues(v1::ListQueuesRequest::default()).await?;
             missing(&answer.missing_nodes);
-            if answer.queues.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no queues: nothing waits, and no worker is there");
-            }
+            term::remark_if_empty(globals, &answer.queues, "no queues: nothing waits, and no worker is there");
             let header = ["QUEUE", "WAITING", "OLDEST", "WORKERS", "IN USE", "CAPACITY", "STATE"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.queues.iter().map(row)))
         }

@@ -5,7 +5,7 @@ use quorus_sdk::v1;
 
 use super::queues::{missing, stopped};
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     output::{render, table::table, term, text::age},
 };
 
@@ -39,9 +39,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::List { queue } => {
             let answer = client.list_workers(v1::ListWorkersRequest { queue }).await?;
             missing(&answer.missing_nodes);
-            if answer.workers.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no workers; see `quorus worker exec`");
-            }
+            term::remark_if_empty(globals, &answer.workers, "no workers; see `quorus worker exec`");
             let header = ["WORKER", "NODE", "QUEUES", "LABELS", "IN USE", "CAPACITY", "AGE", "STATE"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.workers.iter().map(row)))
         }

@@ -8,7 +8,7 @@ use clap::{Subcommand, ValueEnum};
 use quorus_sdk::v1;
 
 use crate::{
-    base::{Failure, Format, Globals, client, overrides::Override},
+    base::{Failure, Globals, client, overrides::Override},
     definitions::resource,
     output::{
         render,
@@ -94,9 +94,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
                 answer.left_out += of_one.left_out;
                 namespaces.resize(answer.slos.len(), namespace);
             }
-            if answer.slos.is_empty() && globals.output == Format::Table {
-                term::remark(globals, &format!("no objectives {}; see `quorus slo --help`", scope.place(&client)));
-            }
+            term::remark_if_empty(globals, &answer.slos, &format!("no objectives {}; see `quorus slo --help`", scope.place(&client)));
             let header = ["NAME", "WORKFLOWS", "OBJECTIVE", "GOOD", "BAD", "BUDGET LEFT", "STATE"];
             term::print_as(globals, || render::value(&answer), || scope.table(table(header, answer.slos.iter().map(row)), &namespaces))
         }

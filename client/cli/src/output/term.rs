@@ -43,6 +43,13 @@ pub(crate) fn remark(globals: &Globals, text: &str) {
     }
 }
 
+/// Explains a table without rows. Other formats show an empty list.
+pub(crate) fn remark_if_empty<T>(globals: &Globals, rows: &[T], text: &str) {
+    if rows.is_empty() && globals.output == Format::Table {
+        remark(globals, text);
+    }
+}
+
 pub(crate) fn stdout_is_terminal() -> bool {
     io::stdout().is_terminal()
 }

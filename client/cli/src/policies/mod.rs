@@ -15,7 +15,7 @@ use quorus_sdk::{exit_code, v1};
 use quorus_text::{override_scope, policy_mode, policy_point};
 
 use super::{
-    base::{Failure, Format, Globals, args::duration, client},
+    base::{Failure, Globals, args::duration, client},
     definitions::resource,
     output::{
         render,
@@ -116,9 +116,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Apply { file } => apply(&file, globals).await,
         Command::List => {
             let answer = client::connect(globals)?.list_policies(v1::ListPoliciesRequest::default()).await?;
-            if answer.policies.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no policies; see `quorus policies apply --help`");
-            }
+            term::remark_if_empty(globals, &answer.policies, "no policies; see `quorus policies apply --help`");
             if answer.left_out > 0 {
                 term::note(&format!("{} more did not fit into the answer; see `quorus policies describe NAME`\n", answer.left_out));
             }

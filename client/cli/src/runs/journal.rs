@@ -7,7 +7,7 @@ use quorus_sdk::{
 use serde_json::json;
 
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     output::{
         escape, render, table, term,
         text::{self, between, failure, payload, span, time},
@@ -55,9 +55,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         (None, several) => return Err(Failure::usage(format!("name one of the steps that have a journal: {}", several.join(", ")))),
     };
     let events = newest(&client, &run, &step, args.limit.unwrap_or(usize::MAX)).await?;
-    if events.is_empty() && globals.output == Format::Table {
-        term::remark(globals, &format!("step {step} has recorded nothing"));
-    }
+    term::remark_if_empty(globals, &events, &format!("step {step} has recorded nothing"));
     term::print_as(globals, || json!({"events": events.iter().map(render::value).collect::<Vec<_>>()}), || rows(&events))
 }
 

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     base::{
-        Failure, Format, Globals,
+        Failure, Globals,
         args::{self, Suggested},
         client,
     },
@@ -128,9 +128,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Keys(KeyCommand::Create(create)) => create_key(create, globals).await,
         Command::Keys(KeyCommand::List) => {
             let answer = client::connect(globals)?.list_keys().await?;
-            if answer.keys.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no keys; see `quorus auth keys create --help`");
-            }
+            term::remark_if_empty(globals, &answer.keys, "no keys; see `quorus auth keys create --help`");
             let header = ["ID", "OWNER", "ROLES", "NAMESPACES", "QUEUES", "EXPIRES"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.keys.iter().map(key_row)))
         }
@@ -169,12 +167,11 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             if !answer.unowned.is_empty() {
                 term::remark(globals, &unowned(&answer.unowned));
             }
-            if answer.access.is_empty() && globals.output == Format::Table {
-                term::remark(
-                    globals,
-                    "no role was granted yet, see `quorus auth grant --help`; `quorus auth keys list` shows the roles of keys",
-                );
-            }
+            term::remark_if_empty(
+                globals,
+                &answer.access,
+                "no role was granted yet, see `quorus auth grant --help`; `quorus auth keys list` shows the roles of keys",
+            );
             let header = ["WHO", "ROLES", "NAMESPACES", "NAME"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.access.iter().flat_map(access_rows)))
         }

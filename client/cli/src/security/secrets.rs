@@ -5,7 +5,7 @@ use clap::Subcommand;
 use quorus_sdk::v1::{self, secret_spec::Source};
 
 use crate::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Globals, client},
     definitions::resource,
     output::{render, table::table, term, text::age},
 };
@@ -43,12 +43,11 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Apply { file } => resource::apply_all::<v1::Secret>(globals, &file).await,
         Command::List => {
             let answer = client::connect(globals)?.list_secrets(v1::ListSecretsRequest::default()).await?;
-            if answer.secrets.is_empty() && globals.output == Format::Table {
-                term::remark(
-                    globals,
-                    "no secret has rules: an open cluster finds each by its name and gives it to all steps, a secure one gives it to none",
-                );
-            }
+            term::remark_if_empty(
+                globals,
+                &answer.secrets,
+                "no secret has rules: an open cluster finds each by its name and gives it to all steps, a secure one gives it to none",
+            );
             let header = ["SECRET", "PLACE", "NAMESPACES", "QUEUES", "HOSTS", "AGE"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.secrets.iter().map(row)))
         }
