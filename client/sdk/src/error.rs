@@ -320,26 +320,18 @@ fn unsent() -> BTreeMap<String, String> {
 
 /// True if the connection was refused, so that nothing was sent.
 fn is_refused(status: &Status) -> bool {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    sources(status).any(|error| error.is::<tonic::ConnectError>())
+}
+
+/// The chain of errors that have caused a status.
+pub(crate) fn sources(status: &Status) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source())
 }
 
 /// Adds the last error in the chain of sources to the message. The transport's own message is only
 /// "tcp connect error", without the cause.
 fn message(status: &Status) -> String {
-    let mut deepest = None;
-    let mut source = status.source();
-    while let Some(error) = source {
-        deepest = Some(error.to_string());
-        source = error.source();
-    }
-    match deepest {
+    match sources(status).last().map(|error| error.to_string()) {
         Some(deepest) if !status.message().contains(&deepest) => format!("{}: {deepest}", status.message()),
         _ if status.message().is_empty() => status.code().description().to_owned(),
         _ => status.message().to_owned(),

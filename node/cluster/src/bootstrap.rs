@@ -20,10 +20,7 @@ use quorus_node_base::{clock::Clock, config::Config, folder::identity::Identity,
 use quorus_node_state::{
     formats,
     formats::{Format, OwnSupport},
-    system::{
-        ClusterInfo, KeyScope, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, groups_needed, numbered,
-        replicas_wanted,
-    },
+    system::{ClusterInfo, NodeInfo, SystemCommand, SystemStore, TrustInfo, first_placements, groups_needed, numbered, replicas_wanted},
 };
 use quorus_proto::peer::{ProbeRequest, ProbeResponse};
 use quorus_raft::{Group, Peers, ProposeError};
@@ -159,26 +156,11 @@ pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u
     ClusterInfo {
         cluster_id: cluster_id.to_owned(),
         placements: first_placements(&ids, shards, replication),
-        first_group_count: 0,
-        new_groups: BTreeSet::new(),
         nodes,
         shard_count: shards,
         replication_factor: u32::try_from(replication).unwrap_or(u32::MAX),
-        allow_unverified_approvals: false,
-        approvals_changed: None,
-        strict_rules: false,
-        children_inherit_labels: false,
         format: Format::V1,
-        last_node: 0,
-        last_replica: 0,
-        nodes_awaited: 0,
-        leader_regions: Vec::new(),
-        era: 0,
-        keys: KeyScope::default(),
-        restores: 0,
-        held: None,
-        timer_shifts: TimerShifts::default(),
-        trust: TrustInfo::default(),
+        ..ClusterInfo::default()
     }
 }
 

@@ -4,7 +4,7 @@
 //! repeated on the next node. If a node is busy and names a delay, it is asked again after this
 //! delay, as far as the [budget](super::budget) allows. Any other answer is final. The deadline applies to the whole call.
 
-use std::{error::Error as _, future::Future, time::Duration};
+use std::{future::Future, time::Duration};
 
 use prost::Message;
 use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
@@ -285,14 +285,7 @@ fn is_timeout(status: &Status) -> bool {
     if status.code() == Code::Cancelled && status.message() == tonic::TimeoutExpired(()).to_string() {
         return true;
     }
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.is::<tonic::TimeoutExpired>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    crate::error::sources(status).any(|error| error.is::<tonic::TimeoutExpired>())
 }
 
 pub(super) fn no_answer_error(node: &Node) -> ApiError {

@@ -471,17 +471,20 @@ impl From<()> for Output {
 }
 
 /// Why an attempt did not succeed.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TaskError {
     /// The attempt failed.
+    #[error("{}: {}", .0.r#type, .0.message)]
     Failed(Failure),
     /// The attempt stopped because it was asked to.
+    #[error("cancelled")]
     Cancelled {
         /// True if the attempt certainly had no effect outside of the cluster. See
         /// [`Failure::nothing_done`].
         nothing_done: bool,
     },
     /// The attempt releases the task, so that another worker can execute it.
+    #[error("released")]
     Released,
 }
 
@@ -519,15 +522,3 @@ impl TaskError {
         self
     }
 }
-
-impl fmt::Display for TaskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(failure) => write!(f, "{}: {}", failure.r#type, failure.message),
-            Self::Cancelled { .. } => f.write_str("cancelled"),
-            Self::Released => f.write_str("released"),
-        }
-    }
-}
-
-impl std::error::Error for TaskError {}

@@ -55,38 +55,31 @@ impl Change {
         Self::ALL.into_iter().find(|change| change.name() == name)
     }
 
+    /// The texts for [`Self::name`], [`Self::done`] and [`Self::about`].
+    fn words(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Pause => ("pause", "paused", "begin no new attempts"),
+            Self::Resume => ("resume", "resumed", "let attempts begin again"),
+            Self::Retry => ("retry", "retried", "continue from the failed steps"),
+            Self::Restart => ("restart", "restarted", "undo a step and those after it, then execute them again"),
+            Self::Skip => ("skip", "continued without the step", "continue without a step"),
+            Self::Signal => ("signal", "signalled", "send a signal"),
+            Self::Migrate => ("migrate", "migrated", "continue with another version of the workflow"),
+            Self::Annotate => ("annotate", "annotated", "write a note into the history"),
+            Self::Compensate => ("compensate", "compensated", "undo what was done"),
+            Self::Cancel => ("cancel", "cancelled", "stop in order, and undo what was done"),
+            Self::Terminate => ("terminate", "terminated", "stop at once, and undo nothing"),
+        }
+    }
+
     /// The name of the change, which is also the subcommand of `quorus runs`.
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::Retry => "retry",
-            Self::Restart => "restart",
-            Self::Skip => "skip",
-            Self::Signal => "signal",
-            Self::Migrate => "migrate",
-            Self::Annotate => "annotate",
-            Self::Compensate => "compensate",
-            Self::Cancel => "cancel",
-            Self::Terminate => "terminate",
-        }
+        self.words().0
     }
 
     /// The state of a run after the change, for messages.
     pub(crate) fn done(self) -> &'static str {
-        match self {
-            Self::Pause => "paused",
-            Self::Resume => "resumed",
-            Self::Retry => "retried",
-            Self::Restart => "restarted",
-            Self::Skip => "continued without the step",
-            Self::Signal => "signalled",
-            Self::Migrate => "migrated",
-            Self::Annotate => "annotated",
-            Self::Compensate => "compensated",
-            Self::Cancel => "cancelled",
-            Self::Terminate => "terminated",
-        }
+        self.words().1
     }
 
     /// A filter condition that finds only runs for which the change is possible.
@@ -100,19 +93,7 @@ impl Change {
     }
 
     pub(crate) fn about(self) -> &'static str {
-        match self {
-            Self::Pause => "begin no new attempts",
-            Self::Resume => "let attempts begin again",
-            Self::Retry => "continue from the failed steps",
-            Self::Restart => "undo a step and those after it, then execute them again",
-            Self::Skip => "continue without a step",
-            Self::Signal => "send a signal",
-            Self::Migrate => "continue with another version of the workflow",
-            Self::Annotate => "write a note into the history",
-            Self::Compensate => "undo what was done",
-            Self::Cancel => "stop in order, and undo what was done",
-            Self::Terminate => "stop at once, and undo nothing",
-        }
+        self.words().2
     }
 
     /// The method of the API.

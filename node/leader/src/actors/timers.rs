@@ -25,6 +25,7 @@ use quorus_node_state::{
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::scan::{Cursor, PAGE, ScanEnd, ScanStart};
 use crate::{
@@ -92,15 +93,7 @@ pub(crate) struct TimersState {
     /// When the current sleep ends; `None` while there is none.
     wakes_at: Option<Instant>,
     /// The task that wakes the actor when the current sleep ends.
-    sleeper: Option<tokio::task::AbortHandle>,
-}
-
-impl Drop for TimersState {
-    fn drop(&mut self) {
-        if let Some(sleeper) = self.sleeper.take() {
-            sleeper.abort();
-        }
-    }
+    sleeper: Option<AbortOnDropHandle<()>>,
 }
 
 impl Actor for Timers {
@@ -241,9 +234,7 @@ impl TimersState {
         if self.wakes_at.is_some_and(|planned| planned <= wakes_at) {
             return;
         }
-        if let Some(sleeper) = self.sleeper.take() {
-            sleeper.abort();
-        }
+        drop(self.sleeper.take());
         self.sleep += 1;
         self.wakes_at = Some(wakes_at);
         let (myself, sleep) = (myself.clone(), self.sleep);
@@ -253,7 +244,7 @@ impl TimersState {
             // woken.
             myself.cast(TimerMessage::Look(sleep)).ok();
         });
-        self.sleeper = Some(sleeper.abort_handle());
+        self.sleeper = Some(AbortOnDropHandle::new(sleeper));
     }
 }
 

@@ -33,91 +33,39 @@ use crate::{
 };
 use crate::{quotas, start::open_runs::check_quota, system::policies};
 
-/// Starts a child run. A repeated request finds the run of the first one.
-pub async fn start_child(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: peer::StartChildRequest,
-) -> Result<peer::StartChildResponse, Status> {
-    let run = message.child.clone().unwrap_or_default();
-    let key = RunKey::new(&run.namespace, &run.run_id);
-    let here = |led, key, message| start_child_here(context, led, key, message);
-    by_leader(context, request_context, key, message, here, |channel, request| async move {
-        other_nodes::courier(channel).start_child(request).await
-    })
-    .await
+/// A row is `method(Request) -> Answer by function`, and the leader calls the function. With `Request.field`, that field names the run.
+macro_rules! messages {
+    ($($(#[$doc:meta])* $method:ident($request:ident $(. $field:ident)?) -> $answer:ident by $here:ident;)*) => {$(
+        $(#[$doc])*
+        pub async fn $method(
+            context: &ServiceContext,
+            request_context: &RequestContext,
+            message: peer::$request,
+        ) -> Result<peer::$answer, Status> {
+            let run = &message$(.$field.clone().unwrap_or_default())?;
+            let key = RunKey::new(&run.namespace, &run.run_id);
+            let here = |led, key, message| $here(context, led, key, message);
+            by_leader(context, request_context, key, message, here, |channel, request| async move {
+                other_nodes::courier(channel).$method(request).await
+            })
+            .await
+        }
+    )*};
 }
 
-/// Cancels a child run, or a run that another one replaces.
-pub async fn cancel_child(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: peer::CancelChildRequest,
-) -> Result<peer::CancelChildResponse, Status> {
-    let run = message.child.clone().unwrap_or_default();
-    let key = RunKey::new(&run.namespace, &run.run_id);
-    let here = |led, key, message| cancel_child_here(context, led, key, message);
-    by_leader(context, request_context, key, message, here, |channel, request| async move {
-        other_nodes::courier(channel).cancel_child(request).await
-    })
-    .await
-}
-
-/// Lets a child run undo what it has done.
-pub async fn compensate_child(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: peer::CompensateChildRequest,
-) -> Result<peer::CompensateChildResponse, Status> {
-    let key = RunKey::new(&message.namespace, &message.run_id);
-    let here = |led, key, message| compensate_child_here(context, led, key, message);
-    by_leader(context, request_context, key, message, here, |channel, request| async move {
-        other_nodes::courier(channel).compensate_child(request).await
-    })
-    .await
-}
-
-/// Tells a parent how its child run has ended.
-pub async fn child_ended(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: peer::ChildEndedRequest,
-) -> Result<peer::ChildEndedResponse, Status> {
-    let run = message.parent.clone().unwrap_or_default();
-    let key = RunKey::new(&run.namespace, &run.run_id);
-    let here = |led, key, message| note_end_here(context, led, key, message);
-    by_leader(context, request_context, key, message, here, |channel, request| async move {
-        other_nodes::courier(channel).child_ended(request).await
-    })
-    .await
-}
-
-/// Says what has become of a run.
-pub async fn look_at_run(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: peer::LookAtRunRequest,
-) -> Result<peer::LookAtRunResponse, Status> {
-    let key = RunKey::new(&message.namespace, &message.run_id);
-    let here = |led, _, message| look_here(context, led, message);
-    by_leader(context, request_context, key, message, here, |channel, request| async move {
-        other_nodes::courier(channel).look_at_run(request).await
-    })
-    .await
-}
-
-/// Starts a run that executes a failed item of another run again.
-pub async fn redrive_item(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: peer::RedriveItemRequest,
-) -> Result<peer::RedriveItemResponse, Status> {
-    let key = RunKey::new(&message.namespace, &message.run_id);
-    let here = |led, key, message| redrive_here(context, led, key, message);
-    by_leader(context, request_context, key, message, here, |channel, request| async move {
-        other_nodes::courier(channel).redrive_item(request).await
-    })
-    .await
+messages! {
+    /// Starts a child run. A repeated request finds the run of the first one.
+    start_child(StartChildRequest.child) -> StartChildResponse by start_child_here;
+    /// Cancels a child run, or a run that another one replaces.
+    cancel_child(CancelChildRequest.child) -> CancelChildResponse by cancel_child_here;
+    /// Lets a child run undo what it has done.
+    compensate_child(CompensateChildRequest) -> CompensateChildResponse by compensate_child_here;
+    /// Tells a parent how its child run has ended.
+    child_ended(ChildEndedRequest.parent) -> ChildEndedResponse by note_end_here;
+    /// Says what has become of a run.
+    look_at_run(LookAtRunRequest) -> LookAtRunResponse by look_here;
+    /// Starts a run that executes a failed item of another run again.
+    redrive_item(RedriveItemRequest) -> RedriveItemResponse by redrive_here;
 }
 
 /// Forwards a request to the leader of the run's shard. `here` handles it if this node is the leader; `there` calls
@@ -287,7 +235,12 @@ async fn note_end_here(
     Ok(peer::ChildEndedResponse {})
 }
 
-async fn look_here(context: &ServiceContext, led: LedShard, message: peer::LookAtRunRequest) -> Result<peer::LookAtRunResponse, Status> {
+async fn look_here(
+    context: &ServiceContext,
+    led: LedShard,
+    _: RunKey,
+    message: peer::LookAtRunRequest,
+) -> Result<peer::LookAtRunResponse, Status> {
     if !led.confirmed().await {
         return Err(errors::no_leader(led.shard));
     }

@@ -1,6 +1,6 @@
 //! Sends the signals of `emit` steps.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use quorus_engine::{Payload, Principal};
 use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
@@ -36,23 +36,18 @@ impl EmittedSignals {
         let start = StartRun {
             namespace,
             workflow,
-            workflow_version: 0,
             run_id,
             request_id: id,
             input: input.as_ref().map(json),
-            labels: BTreeMap::new(),
             on_conflict: Some(OnConflict::UseExisting),
             on_reuse: Some(OnReuse::Allow),
-            min_revision: 0,
             traceparent,
-            tracestate: String::new(),
             // The new run has the same starter as the run that sends the signal. An approval may
             // exclude the starter, and must recognise that person in this run, too.
             principal: starter
                 .filter(|starter| !starter.subject.is_empty())
                 .map_or_else(sender, |starter| super::children::principal(&self.context, Some(starter))),
-            expected_by: None,
-            dry_run: false,
+            ..StartRun::default()
         };
         signal_with_start(&self.context, &request_context, &mut SignalWithStart { start, signal }).await.map(drop)
     }

@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::route::other_nodes;
 
 /// A request to start a run.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct StartRun {
     /// The namespace of the run and of its workflow. Empty for the default one.
     pub namespace: String,

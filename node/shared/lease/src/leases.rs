@@ -56,7 +56,7 @@ impl Stored {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Held {
     deadline: Moment,
     /// Set when the attempt has ended. It is sent until a node acknowledges it.
@@ -199,21 +199,7 @@ impl Leases {
     /// Adds a lease, so that heartbeats renew it.
     fn hold(&mut self, now: Moment, lease: Bytes, heartbeat_timeout: Duration) {
         let deadline = now + self.lease * 3 / 4;
-        self.held.insert(
-            lease,
-            Held {
-                deadline,
-                outcome: None,
-                heartbeat_timeout,
-                checkpoint: None,
-                checkpoint_sent: false,
-                progressed: false,
-                progress_sent_at: now,
-                logs: UnsentLines::default(),
-                last_lines: LastLines::default(),
-                usage: BTreeMap::new(),
-            },
-        );
+        self.held.insert(lease, Held { deadline, heartbeat_timeout, progress_sent_at: now, ..Held::default() });
         self.earliest_stop = self.earliest_stop.min(deadline.saturating_sub(stop_margin(self.lease)));
         // Send the first heartbeat after half an interval. The first deadline is short, and there
         // must be time for a second try through another node.

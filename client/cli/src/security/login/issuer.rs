@@ -258,13 +258,8 @@ fn retry_after(text: &str) -> Option<Duration> {
 
 /// The innermost cause of an error, such as `Connection refused`. The error itself only says that the request failed.
 fn cause(error: &reqwest::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        text = cause.to_string();
-        next = cause.source();
-    }
-    text
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.last().map_or_else(|| error.to_string(), |cause| cause.to_string())
 }
 
 /// Encodes fields as `application/x-www-form-urlencoded`.

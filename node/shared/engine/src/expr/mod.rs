@@ -64,6 +64,7 @@ pub(crate) use path::Root;
 pub(crate) use placed::Syntax;
 pub use placed::{UrlFault, UrlPart, UrlValue, build_url, url_encoded};
 pub(crate) use reading::{Reading, SELF_FIELDS};
+pub(crate) use render::as_text;
 pub use secret::SecretReferences;
 pub(crate) use secret::with_secrets_named;
 pub(crate) use template::{Found, Located, Template};

@@ -119,7 +119,7 @@ fn render_text(pieces: &[Piece], scope: &dyn Scope, budget: usize) -> Result<Str
 }
 
 /// Converts a value for insertion into a text: a text is unchanged, any other value becomes JSON.
-pub(super) fn as_text(value: Value) -> String {
+pub(crate) fn as_text(value: Value) -> String {
     match value {
         Value::String(text) => text,
         value @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => value.to_string(),

@@ -94,7 +94,5 @@ fn running(state: &mut StepState, time: Timestamp, attempt: u32) {
     state.lease = None;
     state.due = None;
     state.attempt = attempt;
-    if state.started_at.is_none() {
-        state.started_at = Some(time);
-    }
+    state.started_at.get_or_insert(time);
 }

@@ -54,9 +54,7 @@ pub(super) fn leased(
     state.due = None;
     state.schedule_deadline = None;
     state.cancel_deadline = None;
-    if state.started_at.is_none() {
-        state.started_at = Some(time);
-    }
+    state.started_at.get_or_insert(time);
 }
 
 pub(super) fn waiting(state: &mut StepState, until: Timestamp) {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::documents::{self, Document, Documents};
 use super::instance;
 use super::view::first_index;
-use crate::expr::{ROUNDS_MAX, Root, Scope, format_timestamp};
+use crate::expr::{ROUNDS_MAX, Root, Scope, as_text, format_timestamp};
 use crate::payload::REDACTED;
 use crate::{ENCRYPTED_MARKER, Plan, PlannedForEach, PlannedKind, RunHead, RunInfo, StepId, StepState, StepStatus, Timestamp};
 
@@ -233,13 +233,6 @@ fn keep_equal(value: &mut Value, other: &Value) {
         Value::Object(members) if other.is_object() => members.iter_mut().for_each(|(key, member)| keep_equal(member, &other[key])),
         _ if *value == *other => {}
         _ => *value = REDACTED.into(),
-    }
-}
-
-fn as_text(value: Value) -> String {
-    match value {
-        Value::String(text) => text,
-        other => other.to_string(),
     }
 }
 

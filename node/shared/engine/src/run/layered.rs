@@ -1,5 +1,6 @@
 //! An ordered map that can be a layer of changes over another map.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -53,6 +54,33 @@ impl<K: Ord + Clone, V> Layered<'static, K, V> {
     }
 }
 
+/// Merges the entries of a layer with those below it. `earlier` is how a key compares with the keys that follow it.
+fn merged<'s, K: Ord + 's, V: 's>(
+    own: impl Iterator<Item = (&'s K, &'s Option<V>)>,
+    below: impl Iterator<Item = (&'s K, &'s Option<V>)>,
+    earlier: Ordering,
+) -> impl Iterator<Item = (&'s K, &'s V)> {
+    let (mut own, mut below) = (own.peekable(), below.peekable());
+    std::iter::from_fn(move || {
+        loop {
+            let (key, value) = match (own.peek(), below.peek()) {
+                (Some((mine, _)), Some((theirs, _))) if theirs.cmp(mine) == earlier => below.next()?,
+                (Some((mine, _)), Some((theirs, _))) => {
+                    if mine == theirs {
+                        below.next();
+                    }
+                    own.next()?
+                }
+                (Some(_), None) => own.next()?,
+                (None, _) => below.next()?,
+            };
+            if let Some(value) = value {
+                return Some((key, value));
+            }
+        }
+    })
+}
+
 impl<'a, K: Ord + Clone, V> Layered<'a, K, V> {
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         match self.own.get(key) {
@@ -79,50 +107,14 @@ impl<'a, K: Ord + Clone, V> Layered<'a, K, V> {
 
     /// Entries from this bound on, in ascending order.
     pub(crate) fn from<'s>(&'s self, from: Bound<&K>) -> impl Iterator<Item = (&'s K, &'s V)> + use<'s, 'a, K, V> {
-        let mut own = self.own.range((from, Bound::Unbounded)).peekable();
-        let mut below = self.below.map(|below| below.range((from, Bound::Unbounded))).into_iter().flatten().peekable();
-        std::iter::from_fn(move || {
-            loop {
-                let (key, value) = match (own.peek(), below.peek()) {
-                    (Some((mine, _)), Some((theirs, _))) if theirs < mine => below.next()?,
-                    (Some((mine, _)), Some((theirs, _))) => {
-                        if mine == theirs {
-                            below.next();
-                        }
-                        own.next()?
-                    }
-                    (Some(_), None) => own.next()?,
-                    (None, _) => below.next()?,
-                };
-                if let Some(value) = value {
-                    return Some((key, value));
-                }
-            }
-        })
+        let below = self.below.map(|below| below.range((from, Bound::Unbounded))).into_iter().flatten();
+        merged(self.own.range((from, Bound::Unbounded)), below, Ordering::Less)
     }
 
     /// Entries with keys less than `end`, in descending order.
     pub(crate) fn before<'s>(&'s self, end: &K) -> impl Iterator<Item = (&'s K, &'s V)> + use<'s, 'a, K, V> {
-        let mut own = self.own.range(..end).rev().peekable();
-        let mut below = self.below.map(|below| below.range(..end).rev()).into_iter().flatten().peekable();
-        std::iter::from_fn(move || {
-            loop {
-                let (key, value) = match (own.peek(), below.peek()) {
-                    (Some((mine, _)), Some((theirs, _))) if theirs > mine => below.next()?,
-                    (Some((mine, _)), Some((theirs, _))) => {
-                        if mine == theirs {
-                            below.next();
-                        }
-                        own.next()?
-                    }
-                    (Some(_), None) => own.next()?,
-                    (None, _) => below.next()?,
-                };
-                if let Some(value) = value {
-                    return Some((key, value));
-                }
-            }
-        })
+        let below = self.below.map(|below| below.range(..end).rev()).into_iter().flatten();
+        merged(self.own.range(..end).rev(), below, Ordering::Greater)
     }
 
     pub(crate) fn last(&self) -> Option<&K> {

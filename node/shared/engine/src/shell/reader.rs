@@ -13,6 +13,7 @@ const DEPTH_MAX: usize = 40;
 const KEYWORDS: [&str; 13] = ["if", "then", "else", "elif", "fi", "do", "done", "while", "until", "time", "!", "{", "}"];
 
 /// Parser for a text, or for a part of one.
+#[derive(Default)]
 pub(super) struct Reader<'u> {
     pub(super) units: &'u [Unit],
     pub(super) at: usize,
@@ -46,18 +47,7 @@ impl Command {
 
 impl<'u> Reader<'u> {
     pub(super) fn new(units: &'u [Unit], depth: usize) -> Self {
-        let script = Script::default();
-        Self {
-            units,
-            at: 0,
-            end: units.len(),
-            depth,
-            script,
-            sealed: false,
-            word: Word::default(),
-            here: Vec::new(),
-            closing: OnceCell::new(),
-        }
+        Self { units, end: units.len(), depth, ..Self::default() }
     }
 
     pub(super) fn script(mut self) -> Script {
