@@ -226,10 +226,10 @@ impl TriggerService for Api {
         };
         let mut answer = v1::TestTriggerResponse::default();
         let mut bytes = 0;
-        let until = tokio::time::Instant::now() + TEST_WITHIN;
+        let began = tokio::time::Instant::now();
         for event in found {
             tokio::task::yield_now().await;
-            if bytes >= size_limit.bytes() || tokio::time::Instant::now() >= until {
+            if bytes >= size_limit.bytes() || began.elapsed() >= quorus_language::scale::time(TEST_WITHIN) {
                 answer.left_out += 1;
                 continue;
             }
