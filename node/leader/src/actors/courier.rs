@@ -36,12 +36,10 @@ use quorus_tasks::Restartable;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
     sync::{broadcast::error::RecvError, mpsc::UnboundedReceiver},
+    task::AbortHandle,
     time::Instant,
 };
-use tokio_util::{
-    sync::{CancellationToken, DropGuard},
-    task::AbortOnDropHandle,
-};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
     children::ChildStarts,
@@ -106,9 +104,17 @@ pub(crate) struct CourierState {
     /// When to check whether runs may begin that were held back.
     next_look: Instant,
     sleep: u64,
-    sleeper: Option<AbortOnDropHandle<()>>,
+    sleeper: Option<AbortHandle>,
     /// Stops the tasks that forward news from run actors and from group 0 to the courier.
     _feeds: DropGuard,
+}
+
+impl Drop for CourierState {
+    fn drop(&mut self) {
+        if let Some(task) = self.sleeper.take() {
+            task.abort();
+        }
+    }
 }
 
 impl Actor for Courier {
@@ -226,14 +232,16 @@ impl CourierState {
     }
 
     fn sleep_until(&mut self, myself: &ActorRef<CourierMessage>, at: Instant) {
-        drop(self.sleeper.take());
+        if let Some(sleeper) = self.sleeper.take() {
+            sleeper.abort();
+        }
         self.sleep += 1;
         let (myself, sleep) = (myself.clone(), self.sleep);
         let sleeper = quorus_tasks::short("courier-sleep", async move {
             tokio::time::sleep_until(at).await;
             myself.cast(CourierMessage::Look(sleep)).ok();
         });
-        self.sleeper = Some(AbortOnDropHandle::new(sleeper));
+        self.sleeper = Some(sleeper.abort_handle());
     }
 }
 

@@ -25,7 +25,6 @@ use quorus_node_state::{
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::scan::{Cursor, PAGE, ScanEnd, ScanStart};
 use crate::{
@@ -93,7 +92,15 @@ pub(crate) struct TimersState {
     /// When the current sleep ends; `None` while there is none.
     wakes_at: Option<Instant>,
     /// The task that wakes the actor when the current sleep ends.
-    sleeper: Option<AbortOnDropHandle<()>>,
+    sleeper: Option<tokio::task::AbortHandle>,
+}
+
+impl Drop for TimersState {
+    fn drop(&mut self) {
+        if let Some(sleeper) = self.sleeper.take() {
+            sleeper.abort();
+        }
+    }
 }
 
 impl Actor for Timers {
@@ -234,7 +241,9 @@ impl TimersState {
         if self.wakes_at.is_some_and(|planned| planned <= wakes_at) {
             return;
         }
-        drop(self.sleeper.take());
+        if let Some(sleeper) = self.sleeper.take() {
+            sleeper.abort();
+        }
         self.sleep += 1;
         self.wakes_at = Some(wakes_at);
         let (myself, sleep) = (myself.clone(), self.sleep);
@@ -244,7 +253,7 @@ impl TimersState {
             // woken.
             myself.cast(TimerMessage::Look(sleep)).ok();
         });
-        self.sleeper = Some(AbortOnDropHandle::new(sleeper));
+        self.sleeper = Some(sleeper.abort_handle());
     }
 }
 
