@@ -294,6 +294,7 @@ impl Host {
 
 /// The open groups, and the resources that they share. A group knows the shared resources, but not
 /// the other groups.
+#[derive(quorus_macros::SendSync)]
 pub(crate) struct HostInner {
     shared: Arc<Shared>,
     groups: RwLock<BTreeMap<GroupId, Arc<GroupInner>>>,

@@ -18,7 +18,7 @@ fn client(channel: Channel) -> FileServiceClient<Channel> {
     FileServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl FileService for Api {
     async fn get_file(&self, request: Request<v1::GetFileRequest>) -> Result<Response<v1::GetFileResponse>, Status> {
         let request_context = RequestContext::of(&request);

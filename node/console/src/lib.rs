@@ -65,7 +65,7 @@ pub use self::calls::Services;
 
 /// The console of a node. It exists from the start of the process. It responds with 503 until [`Console::open`] is
 /// called.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, quorus_macros::SendSync)]
 pub struct Console {
     mode: ConsoleMode,
     services: Arc<OnceLock<(Services, Access)>>,

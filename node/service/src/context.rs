@@ -46,6 +46,7 @@ use tonic::{Request, Status, transport::Channel};
 use crate::{OpenRuns, internal::delivered_messages::DeliveredMessages};
 
 /// The parts of a node that its services use.
+#[derive(quorus_macros::SendSync)]
 pub struct ServiceContext {
     /// The id of this node.
     pub node_id: NodeId,

@@ -313,6 +313,7 @@ impl Group {
 }
 
 /// State of an open group. The group's handles, its supervisor and the gRPC service share it.
+#[derive(quorus_macros::SendSync)]
 pub(crate) struct GroupInner {
     config: GroupConfig,
     host: Arc<Shared>,

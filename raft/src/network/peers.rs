@@ -73,6 +73,7 @@ pub const NODE_AGENT: &str = "quorus-for-node/";
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Connections to other nodes, cached per node and lane.
+#[derive(quorus_macros::SendSync)]
 pub struct Peers {
     net: Arc<dyn Net>,
     channels: Mutex<BTreeMap<(NodeId, Lane), (String, Channel)>>,

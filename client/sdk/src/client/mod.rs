@@ -57,7 +57,7 @@ pub use start::StartedRun;
 pub use watch::{RunWatch, is_final};
 
 /// A client for one cluster. Clones are cheap, and share the connections.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, quorus_macros::SendSync)]
 pub struct Client {
     inner: Arc<Inner>,
     reason: Option<Arc<str>>,

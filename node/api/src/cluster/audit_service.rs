@@ -10,7 +10,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::{Api, ExportError, Progress, ReplicaExport};
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl AuditService for Api {
     type ExportReplicaStream = Pin<Box<dyn Stream<Item = Result<v1::ExportReplicaResponse, Status>> + Send>>;
 

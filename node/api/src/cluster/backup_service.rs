@@ -34,7 +34,7 @@ const COPY_EVERY_MIN: Duration = Duration::from_secs(60);
 /// How long the archive is kept, if the request does not say it.
 const KEEP: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl BackupService for Api {
     async fn start_backup(&self, request: Request<v1::StartBackupRequest>) -> Result<Response<v1::StartBackupResponse>, Status> {
         let request_context = RequestContext::of(&request);

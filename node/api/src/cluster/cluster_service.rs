@@ -28,7 +28,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(3);
 /// Pause between two checks of which nodes answer.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl ClusterService for Api {
     async fn get_cluster_status(
         &self,

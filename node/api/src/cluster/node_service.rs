@@ -124,7 +124,7 @@ fn peer_of<T>(request: &Request<T>) -> ConnectedPeer {
     request.extensions().get().cloned().unwrap_or_default()
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl NodeService for Prober {
     async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
         if self.draining.load(Ordering::Acquire) {

@@ -26,7 +26,7 @@ const LISTED_MAX: usize = 100;
 /// Maximum number of times of a schedule that are counted.
 const TIMES_MAX: usize = 1_000;
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl RestoreService for Api {
     async fn get_restore_report(
         &self,

@@ -45,7 +45,7 @@ impl Kind for v1::Notifier {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl NotifierService for Api {
     async fn apply_notifier(&self, request: Request<v1::ApplyNotifierRequest>) -> Result<Response<v1::ApplyNotifierResponse>, Status> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.notifier, request.principal)).await?;

@@ -45,7 +45,7 @@ impl Kind for v1::Policy {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl PolicyService for Api {
     async fn apply_policy(&self, request: Request<v1::ApplyPolicyRequest>) -> Result<Response<v1::ApplyPolicyResponse>, Status> {
         let (request_context, policy) = (RequestContext::of(&request), request.get_ref().policy.clone().unwrap_or_default());

@@ -40,7 +40,7 @@ fn client(channel: Channel) -> ScheduleServiceClient<Channel> {
     ScheduleServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl ScheduleService for Api {
     async fn apply_schedule(&self, request: Request<v1::ApplyScheduleRequest>) -> Result<Response<v1::ApplyScheduleResponse>, Status> {
         let request_context = RequestContext::of(&request);

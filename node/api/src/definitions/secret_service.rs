@@ -45,7 +45,7 @@ impl Kind for v1::Secret {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl SecretService for Api {
     async fn apply_secret(&self, request: Request<v1::ApplySecretRequest>) -> Result<Response<v1::ApplySecretResponse>, Status> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.secret, request.principal)).await?;

@@ -70,7 +70,7 @@ impl Kind for v1::Maintenance {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl SloService for Api {
     async fn apply_slo(&self, request: Request<v1::ApplySloRequest>) -> Result<Response<v1::ApplySloResponse>, Status> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.slo, request.principal)).await?;

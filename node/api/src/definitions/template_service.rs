@@ -69,7 +69,7 @@ impl Kind for StepTemplate {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl TemplateService for Api {
     async fn apply_template(&self, request: Request<v1::ApplyTemplateRequest>) -> Result<Response<v1::ApplyTemplateResponse>, Status> {
         let mut template = request.get_ref().template.clone().unwrap_or_default();

@@ -53,7 +53,7 @@ fn client(channel: Channel) -> TriggerServiceClient<Channel> {
     TriggerServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl TriggerService for Api {
     async fn apply_trigger(&self, request: Request<v1::ApplyTriggerRequest>) -> Result<Response<v1::ApplyTriggerResponse>, Status> {
         let request_context = RequestContext::of(&request);

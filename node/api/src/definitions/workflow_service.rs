@@ -80,7 +80,7 @@ impl Checked {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl WorkflowService for Api {
     async fn apply_workflow(&self, request: Request<v1::ApplyWorkflowRequest>) -> Result<Response<v1::ApplyWorkflowResponse>, Status> {
         let request_context = RequestContext::of(&request);

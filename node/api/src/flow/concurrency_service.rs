@@ -10,7 +10,7 @@ use crate::Api;
 /// Maximum number of holders, and of waiting runs, that are shown of each key.
 const SHOWN_MAX: usize = 10;
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl ConcurrencyService for Api {
     async fn list_concurrency(
         &self,

@@ -93,7 +93,7 @@ fn stored(limit: v1::Limit) -> Result<LimitSpec, Status> {
     LimitSpec::from_proto(limit).map_err(|error| errors::invalid(vec![("limit".into(), error.to_string())]))
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl LimitService for Api {
     async fn apply_limit(&self, request: Request<v1::ApplyLimitRequest>) -> Result<Response<v1::ApplyLimitResponse>, Status> {
         let warnings = request.get_ref().limit.iter().flat_map(|limit| limit.warnings(&self.context)).collect();

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::worker_admin;
 use crate::{Api, fan_out};
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl QueueService for Api {
     async fn list_queues(&self, request: Request<v1::ListQueuesRequest>) -> Result<Response<v1::ListQueuesResponse>, Status> {
         let request_context = RequestContext::of(&request);

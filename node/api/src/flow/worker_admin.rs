@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::queue_service::switched;
 use crate::{Api, fan_out};
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl WorkerAdminService for Api {
     async fn list_workers(&self, request: Request<v1::ListWorkersRequest>) -> Result<Response<v1::ListWorkersResponse>, Status> {
         let request_context = RequestContext::of(&request);

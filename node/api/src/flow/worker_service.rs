@@ -39,7 +39,7 @@ pub struct Workers {
     pub is_drained: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl WorkerService for Workers {
     type WorkStream = Pin<Box<dyn Stream<Item = Result<WorkResponse, Status>> + Send>>;
 

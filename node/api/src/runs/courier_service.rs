@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 
 use crate::Api;
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl CourierService for Api {
     async fn start_child(&self, request: Request<peer::StartChildRequest>) -> Result<Response<peer::StartChildResponse>, Status> {
         let request_context = RequestContext::of(&request);

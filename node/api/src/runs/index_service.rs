@@ -28,7 +28,7 @@ pub(crate) fn client(channel: Channel) -> IndexServiceClient<Channel> {
     IndexServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl IndexService for Api {
     async fn count_runs(&self, request: Request<v1::CountRunsRequest>) -> Result<Response<v1::CountRunsResponse>, Status> {
         let request_context = RequestContext::of(&request);

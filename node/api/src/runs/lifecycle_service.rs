@@ -20,7 +20,7 @@ use super::{
 };
 use crate::Api;
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl LifecycleService for Api {
     async fn signal_run(&self, request: Request<v1::SignalRunRequest>) -> Result<Response<v1::SignalRunResponse>, Status> {
         let request_context = RequestContext::of(&request);

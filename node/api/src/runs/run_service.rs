@@ -59,7 +59,7 @@ impl Api {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl RunService for Api {
     async fn start_run(&self, request: Request<v1::StartRunRequest>) -> Result<Response<v1::StartRunResponse>, Status> {
         self.start_and_show(request, false).await

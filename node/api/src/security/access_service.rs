@@ -67,7 +67,7 @@ impl Kind for v1::Access {
     }
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl AccessService for Api {
     async fn apply_access(&self, request: Request<v1::ApplyAccessRequest>) -> Result<Response<v1::ApplyAccessResponse>, Status> {
         let v1::Access { metadata, spec, .. } = request.get_ref().access.clone().unwrap_or_default();

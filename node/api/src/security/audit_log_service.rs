@@ -32,7 +32,7 @@ fn client(channel: Channel) -> AuditLogServiceClient<Channel> {
     AuditLogServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl AuditLogService for Api {
     async fn list_audit_entries(
         &self,

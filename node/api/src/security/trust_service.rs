@@ -25,7 +25,7 @@ const TOKEN_VALID_FOR_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// How many nodes may join with one token.
 const TOKEN_USES_MAX: u32 = 99;
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl TrustService for Api {
     async fn get_trust(&self, _: Request<v1::GetTrustRequest>) -> Result<Response<v1::GetTrustResponse>, Status> {
         let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;

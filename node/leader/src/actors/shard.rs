@@ -68,6 +68,7 @@ const POLICIES_WITHIN: Duration = Duration::from_secs(1);
 const READ_AT_ONCE: usize = 256;
 
 /// What all leaderships of this node share.
+#[derive(quorus_macros::SendSync)]
 pub struct LeaderContext {
     /// Id of this node.
     pub node_id: u64,

@@ -74,7 +74,7 @@ impl Times {
 }
 
 /// The dispatcher of a node: matches waiting tasks with free workers. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, quorus_macros::SendSync)]
 pub struct Dispatcher {
     pub(super) inner: Arc<Inner>,
 }

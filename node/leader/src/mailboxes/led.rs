@@ -206,7 +206,7 @@ impl LedShard {
 }
 
 /// All shards that this node leads. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, quorus_macros::SendSync)]
 pub struct LedShards {
     shards: Arc<RwLock<BTreeMap<u32, LedShard>>>,
     opened: watch::Sender<()>,

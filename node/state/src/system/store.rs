@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Reads the state of group 0. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, quorus_macros::SendSync)]
 pub struct SystemStore {
     disk: Arc<dyn Disk>,
     published: Arc<watch::Sender<SystemView>>,

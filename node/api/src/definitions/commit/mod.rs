@@ -42,7 +42,7 @@ use crate::services::Api;
 /// How often a commit is judged while other changes of its namespaces come first. Then the client has to ask again.
 const JUDGEMENTS_MAX: usize = 10;
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl DefinitionService for Api {
     async fn apply_definitions(
         &self,

@@ -26,7 +26,7 @@ fn client(channel: Channel) -> LogServiceClient<Channel> {
     LogServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-#[quorus_node_macros::service]
+#[quorus_macros::service]
 impl LogService for Api {
     async fn get_run_logs(&self, request: Request<v1::GetRunLogsRequest>) -> Result<Response<v1::GetRunLogsResponse>, Status> {
         let request_context = RequestContext::of(&request);

@@ -1,13 +1,29 @@
-//! The attribute for implementations of gRPC services. It replaces `async_trait`, and compiles faster.
-//!
-//! `async_trait` gives each method bounds on lifetimes. With such bounds, the compiler proves again in each method that
-//! all parts of a node are `Send` and `Sync`. In a function without bounds, it reuses its proofs.
+//! Macros that keep the compiler from proving again and again that all parts of a node are `Send` and `Sync`.
 
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};
-use syn::{Error, FnArg, ImplItem, ItemImpl, ReturnType, parse_macro_input, parse_quote};
+use syn::{Error, FnArg, ImplItem, ItemImpl, ItemStruct, ReturnType, parse_macro_input, parse_quote};
 
-/// Moves the body of each method into a function without bounds that returns a boxed future. The method only forwards.
+/// Proves once that a struct is `Send` and `Sync`. Otherwise the compiler visits all types in it for each future that holds it.
+///
+/// ```compile_fail,E0277
+/// #[derive(quorus_macros::SendSync)]
+/// struct Counter(std::cell::Cell<u8>);
+/// ```
+#[proc_macro_derive(SendSync)]
+pub fn send_sync(item: TokenStream) -> TokenStream {
+    let ItemStruct { ident, fields, .. } = parse_macro_input!(item);
+    let types = fields.iter().map(|field| &field.ty);
+    // SAFETY: this compiles only if each field is `Send` and `Sync`, and the struct is not generic.
+    TokenStream::from(quote! {
+        const _: fn(&(#(#types,)*)) -> &(dyn Send + Sync) = |fields| fields;
+        unsafe impl Send for #ident {}
+        unsafe impl Sync for #ident {}
+    })
+}
+
+/// Replaces `async_trait` for implementations of gRPC services. That gives each method bounds on lifetimes, under which the
+/// compiler reuses no proofs. Here the method only forwards to a function without bounds.
 #[proc_macro_attribute]
 pub fn service(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand(parse_macro_input!(item as ItemImpl)).unwrap_or_else(|error| error.into_compile_error().into())
