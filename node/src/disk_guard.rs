@@ -7,14 +7,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_node_base::observe::names;
 use quorus_node_base::{
     disk_space,
     disk_space::{DiskSpace, Level},
-    observe::{Check, Readiness},
+    observe::{Check, Readiness, names},
 };
-use quorus_node_cluster::balance::Balancer;
-use quorus_node_cluster::fitness::DiskCondition;
+use quorus_node_cluster::{balance::Balancer, fitness::DiskCondition};
 use quorus_node_service::ServiceContext;
 use quorus_raft::{Contact, Taker};
 use quorus_tasks::Vital;

@@ -19,8 +19,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::health::Health;
-use crate::{Error, credential::Credential};
+use crate::{Error, credential::Credential, health::Health};
 
 /// The address of a node that runs with default settings on this machine.
 pub const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:7401";

@@ -1,7 +1,6 @@
 //! Asks a node whether it serves, and to which cluster it belongs.
 
-use std::time::Duration;
-use std::{error::Error as _, sync::Arc};
+use std::{error::Error as _, sync::Arc, time::Duration};
 
 use quorus_proto::CLUSTER_METADATA;
 use tokio::time::Instant;

@@ -7,7 +7,9 @@ use quorus_node_request::wire::RequestContext;
 use quorus_node_service::ServiceContext;
 use quorus_raft::NodeId;
 use tokio::time::Instant;
-use tonic::{Response, Status, transport::Channel};
+use tonic::transport::Channel;
+
+use crate::Reply;
 
 /// A node that takes longer to answer is reported as missing.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
@@ -22,7 +24,7 @@ pub(super) async fn ask_others<T, There>(
     there: impl Fn(Channel) -> There,
 ) -> (Vec<T>, Vec<NodeId>)
 where
-    There: Future<Output = Result<Response<T>, Status>>,
+    There: Future<Output = Reply<T>>,
 {
     if request_context.forwarded {
         return (Vec::new(), Vec::new());

@@ -9,7 +9,7 @@ use quorus_node_service::{
 use quorus_proto::v1::{self, file_service_client::FileServiceClient, file_service_server::FileService};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use crate::Api;
+use crate::{Api, Reply};
 
 /// The largest part of a file in one answer, in bytes.
 const PART_BYTES_MAX: u64 = 2 * 1024 * 1024;
@@ -20,7 +20,7 @@ fn client(channel: Channel) -> FileServiceClient<Channel> {
 
 #[quorus_macros::service]
 impl FileService for Api {
-    async fn get_file(&self, request: Request<v1::GetFileRequest>) -> Result<Response<v1::GetFileResponse>, Status> {
+    async fn get_file(&self, request: Request<v1::GetFileRequest>) -> Reply<v1::GetFileResponse> {
         let request_context = RequestContext::of(&request);
         let room = request_context.size_limit()?.half().bytes() as u64;
         let mut message = request.into_inner();

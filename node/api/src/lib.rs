@@ -28,3 +28,6 @@ pub use cluster::{
 };
 pub use flow::worker_service::Workers;
 pub use services::Api;
+
+/// What a method of a service returns.
+type Reply<T> = Result<tonic::Response<T>, tonic::Status>;

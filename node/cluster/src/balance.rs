@@ -7,16 +7,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 pub use preferred::preferred_leaders;
-use quorus_node_state::system::SYSTEM_GROUP;
-use quorus_node_state::system::SystemStore;
-use quorus_raft::DiskDelay;
-use quorus_raft::{Group, Host, NodeId};
+use quorus_node_state::system::{SYSTEM_GROUP, SystemStore};
+use quorus_raft::{DiskDelay, Group, Host, NodeId};
 use quorus_tasks::Restartable;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::preferred::is_candidate;
-use self::preferred::successors;
+use self::preferred::{is_candidate, successors};
 use crate::liveness::Liveness;
 use crate::{fitness::Fitness, liveness::Seen};
 

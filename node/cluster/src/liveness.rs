@@ -18,15 +18,13 @@ use quorus_engine::Timestamp;
 use quorus_node_base::{clock::bound::ClockBound, folder::Folder, net::probe};
 use quorus_node_state::{formats::Support, system::SystemStore};
 use quorus_proto::peer::{DataCondition, ProbeResponse};
-use quorus_raft::{GroupId, Peers};
-use quorus_raft::{Host, Taker};
+use quorus_raft::{GroupId, Host, Peers, Taker};
 use quorus_tasks::{Restartable, Tasks};
 use tokio::sync::Notify;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use self::address_check::AddressCheck;
-use self::steadiness::Steadiness;
+use self::{address_check::AddressCheck, steadiness::Steadiness};
 use crate::other_nodes;
 use crate::{
     fitness::DiskCondition,

@@ -23,8 +23,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node_base::disk_space::DiskSpace;
-use quorus_node_base::disk_space::Level;
+use quorus_node_base::disk_space::{DiskSpace, Level};
 use quorus_raft::NodeId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},

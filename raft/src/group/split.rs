@@ -21,9 +21,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{Error, Index};
 use crate::{
-    Group, GroupId, ProposeError, ReadError, ReplicaId, ShardId, Term,
+    Error, Group, GroupId, Index, ProposeError, ReadError, ReplicaId, ShardId, Term,
     disk::{Batch, Disk, DiskError, Table},
     group::GroupInner,
     store::{

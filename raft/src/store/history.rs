@@ -10,8 +10,7 @@ use futures::FutureExt;
 use openraft::EntryPayload;
 use tokio::sync::oneshot;
 
-use crate::group::GroupInner;
-use crate::{Entry, Error, Group, GroupId, Index, ShardId, Term, applied_state, disk::View, store::SnapshotView};
+use crate::{Entry, Error, Group, GroupId, Index, ShardId, Term, applied_state, disk::View, group::GroupInner, store::SnapshotView};
 
 /// What a replica's log holds from an index on.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
 //! Definitions of all kinds, in the form that `validate`, `diff` and `apply` need. [`Kind`] knows what differs between the kinds.
 
 use prost_reflect::DynamicMessage;
-use quorus_language::Library;
 use quorus_language::{
-    DEFAULT_NAMESPACE, Diagnostic, Loaded, ReadResource,
+    DEFAULT_NAMESPACE, Diagnostic, Library, Loaded, ReadResource,
     applying::{self, Call, Definition, KINDS, Kind, SET_LABEL, Stored},
     render,
 };

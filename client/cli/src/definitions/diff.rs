@@ -6,10 +6,9 @@ use quorus_sdk::exit_code;
 use serde_json::{Value, json};
 use similar::TextDiff;
 
-use super::templates;
 use super::{
     definition::{Latest, Name, Resource},
-    set, source,
+    set, source, templates,
 };
 use crate::{
     base::{Failure, Format, Globals, client},

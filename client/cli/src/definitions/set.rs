@@ -4,8 +4,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use quorus_language::applying::pruning;
-use quorus_sdk::Client;
-use quorus_sdk::v1;
+use quorus_sdk::{Client, v1};
 
 use super::apply::commit;
 use super::definition::{Name, Resource};

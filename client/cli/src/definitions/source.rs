@@ -6,8 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorus_language::{Diagnostic, Loaded, Severity, render_all};
-use quorus_language::{Library, TEMPLATE_KIND};
+use quorus_language::{Diagnostic, Library, Loaded, Severity, TEMPLATE_KIND, render_all};
 use quorus_sdk::{exit_code, v1};
 use serde_json::Value;
 

@@ -1,13 +1,7 @@
 //! `quorus maintenance`: times in which runs don't count for objectives, and cause no alerts.
 
-use crate::base::namespaces::Scope;
-use std::time::Duration;
-
-use clap::Subcommand;
-use quorus_sdk::v1::{self, maintenance_spec::When};
-
 use crate::{
-    base::{Failure, Format, Globals, args::duration, client},
+    base::{Failure, Format, Globals, args::duration, client, namespaces::Scope},
     output::{
         render,
         table::table,
@@ -15,6 +9,10 @@ use crate::{
         text::{now, time},
     },
 };
+use std::time::Duration;
+
+use clap::Subcommand;
+use quorus_sdk::v1::{self, maintenance_spec::When};
 
 pub(crate) const EXAMPLE: &str = "\
 Example of a definition, for `quorus apply -f FILE`:

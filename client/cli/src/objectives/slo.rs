@@ -3,12 +3,8 @@
 
 mod rules;
 
-use crate::base::namespaces::Scope;
-use clap::{Subcommand, ValueEnum};
-use quorus_sdk::v1;
-
 use crate::{
-    base::{Failure, Globals, client, overrides::Override},
+    base::{Failure, Globals, client, namespaces::Scope, overrides::Override},
     definitions::resource,
     output::{
         render,
@@ -17,6 +13,8 @@ use crate::{
         text::{age, lower, slo_demand, slo_left, slo_state, time},
     },
 };
+use clap::{Subcommand, ValueEnum};
+use quorus_sdk::v1;
 
 pub(crate) const EXAMPLE: &str = "\
 Example of a definition, for `quorus apply -f FILE`:

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::{collections::BTreeMap, time::Duration};
 
 use anstyle::AnsiColor;
-use quorus_sdk::Client;
-use quorus_sdk::{is_final, v1};
+use quorus_sdk::{Client, is_final, v1};
 use serde_json::Value;
 
 use super::family;

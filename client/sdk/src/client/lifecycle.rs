@@ -4,8 +4,7 @@
 use quorus_proto::v1::{self, lifecycle_service_client::LifecycleServiceClient};
 use tonic::transport::Channel;
 
-use super::call::About;
-use super::{Client, fill};
+use super::{Client, call::About, fill};
 use crate::{Error, MESSAGE_BYTES_MAX};
 
 fn lifecycle(channel: Channel) -> LifecycleServiceClient<Channel> {

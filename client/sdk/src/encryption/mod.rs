@@ -22,8 +22,7 @@ use std::{collections::VecDeque, path::Path, sync::Arc};
 
 use quorus_proto::v1::Payload;
 use quorus_rules::{ENCRYPTED_MARKER, PayloadFault};
-use quorus_secrets::Mask;
-use quorus_secrets::read_file;
+use quorus_secrets::{Mask, read_file};
 use serde_json::Value;
 
 use self::keys::{Keys, MARKER_END};

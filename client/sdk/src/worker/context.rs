@@ -15,8 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorus_lease::{CUT_MARK, LOG_LINE_BYTES_MAX, Stored, cut_with_mark};
 use quorus_proto::v1::{Failure, LogLine, Payload, Task};
-use quorus_secrets::Mask;
-use quorus_secrets::{Cut, Resolved};
+use quorus_secrets::{Cut, Mask, Resolved};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     sync::{mpsc::UnboundedSender, watch},

@@ -8,13 +8,13 @@ use quorus_node_request::wire::{errors, errors::reason};
 use quorus_proto::v1::{self, audit_service_server::AuditService};
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Api, ExportError, Progress, ReplicaExport};
+use crate::{Api, ExportError, Progress, ReplicaExport, Reply};
 
 #[quorus_macros::service]
 impl AuditService for Api {
     type ExportReplicaStream = Pin<Box<dyn Stream<Item = Result<v1::ExportReplicaResponse, Status>> + Send>>;
 
-    async fn export_replica(&self, request: Request<v1::ExportReplicaRequest>) -> Result<Response<Self::ExportReplicaStream>, Status> {
+    async fn export_replica(&self, request: Request<v1::ExportReplicaRequest>) -> Reply<Self::ExportReplicaStream> {
         let context = &self.context;
         let permit = context.admission.export()?;
         let shard = request.into_inner().shard;

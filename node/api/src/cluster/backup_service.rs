@@ -25,7 +25,7 @@ use super::{
     last_mark::add_last_mark,
     shard_backups::{all_shards, order, time},
 };
-use crate::Api;
+use crate::{Api, Reply};
 
 /// Time between two backup copies, if the request names none.
 const COPY_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -36,7 +36,7 @@ const KEEP: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[quorus_macros::service]
 impl BackupService for Api {
-    async fn start_backup(&self, request: Request<v1::StartBackupRequest>) -> Result<Response<v1::StartBackupResponse>, Status> {
+    async fn start_backup(&self, request: Request<v1::StartBackupRequest>) -> Reply<v1::StartBackupResponse> {
         let request_context = RequestContext::of(&request);
         let v1::StartBackupRequest { to, copy_every, keep, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
@@ -91,7 +91,7 @@ impl BackupService for Api {
         Ok(Response::new(v1::StartBackupResponse { changed }))
     }
 
-    async fn stop_backup(&self, request: Request<v1::StopBackupRequest>) -> Result<Response<v1::StopBackupResponse>, Status> {
+    async fn stop_backup(&self, request: Request<v1::StopBackupRequest>) -> Reply<v1::StopBackupResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
         add_last_mark(&self.context).await;
@@ -99,10 +99,7 @@ impl BackupService for Api {
         Ok(Response::new(v1::StopBackupResponse { changed }))
     }
 
-    async fn get_backup_status(
-        &self,
-        request: Request<v1::GetBackupStatusRequest>,
-    ) -> Result<Response<v1::GetBackupStatusResponse>, Status> {
+    async fn get_backup_status(&self, request: Request<v1::GetBackupStatusRequest>) -> Reply<v1::GetBackupStatusResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.read()?;
         let Some(backup) = self.context.system.backup() else { return Ok(Response::new(v1::GetBackupStatusResponse::default())) };
@@ -111,7 +108,7 @@ impl BackupService for Api {
         Ok(Response::new(status(backup, shards, missing_nodes, count, self.context.clock.now())))
     }
 
-    async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Result<Response<v1::ListBackupsResponse>, Status> {
+    async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Reply<v1::ListBackupsResponse> {
         let _permit = self.context.admission.read()?;
         let mut url = request.into_inner().url;
         if url.is_empty() {

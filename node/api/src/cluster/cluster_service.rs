@@ -4,24 +4,19 @@
 use std::time::Duration;
 
 use quorus_engine::Timestamp;
-use quorus_node_base::clock::zones;
-use quorus_node_base::observe::diagnostics::Diagnostics;
+use quorus_node_base::{clock::zones, observe::diagnostics::Diagnostics};
 use quorus_node_cluster::finalizer::Progress;
-use quorus_node_request::wire::MESSAGE_BYTES_MAX;
-use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, SystemAnswer, SystemCommand},
 };
-use quorus_proto::v1::cluster_service_client::ClusterServiceClient;
-use quorus_proto::v1::{self, cluster_service_server::ClusterService};
+use quorus_proto::v1::{self, cluster_service_client::ClusterServiceClient, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
-use super::node_problems;
-use super::replica_comparison;
-use super::{erasure, node_change, shard_status};
-use crate::{Api, flow::queue_service::switched};
+use super::{erasure, node_change, node_problems, replica_comparison, shard_status};
+use crate::{Api, Reply, flow::queue_service::switched};
 
 /// How long to wait for nodes that don't answer: they may have just been started.
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
@@ -30,10 +25,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 #[quorus_macros::service]
 impl ClusterService for Api {
-    async fn get_cluster_status(
-        &self,
-        request: Request<v1::GetClusterStatusRequest>,
-    ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
+    async fn get_cluster_status(&self, request: Request<v1::GetClusterStatusRequest>) -> Reply<v1::GetClusterStatusResponse> {
         let context = &self.context;
         let cluster = context.system.cluster();
         let shards = shard_status::all(context, &RequestContext::of(&request), cluster.as_deref()).await;
@@ -110,26 +102,23 @@ impl ClusterService for Api {
         }))
     }
 
-    async fn compare_replicas(
-        &self,
-        request: Request<v1::CompareReplicasRequest>,
-    ) -> Result<Response<v1::CompareReplicasResponse>, Status> {
+    async fn compare_replicas(&self, request: Request<v1::CompareReplicasRequest>) -> Reply<v1::CompareReplicasResponse> {
         let request_context = RequestContext::of(&request);
         replica_comparison::answer(&self.context, &request_context, request.into_inner()).await.map(Response::new)
     }
 
-    async fn start_erasure(&self, request: Request<v1::StartErasureRequest>) -> Result<Response<v1::StartErasureResponse>, Status> {
+    async fn start_erasure(&self, request: Request<v1::StartErasureRequest>) -> Reply<v1::StartErasureResponse> {
         let request_context = RequestContext::of(&request);
         let nodes = erasure::start(&self.context, &request_context, request).await?;
         Ok(Response::new(v1::StartErasureResponse { nodes }))
     }
 
-    async fn get_erasure(&self, request: Request<v1::GetErasureRequest>) -> Result<Response<v1::GetErasureResponse>, Status> {
+    async fn get_erasure(&self, request: Request<v1::GetErasureRequest>) -> Reply<v1::GetErasureResponse> {
         let nodes = erasure::progress(&self.context, &RequestContext::of(&request)).await?;
         Ok(Response::new(v1::GetErasureResponse { nodes }))
     }
 
-    async fn get_diagnostics(&self, request: Request<v1::GetDiagnosticsRequest>) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
+    async fn get_diagnostics(&self, request: Request<v1::GetDiagnosticsRequest>) -> Reply<v1::GetDiagnosticsResponse> {
         let (context, request_context) = (&self.context, RequestContext::of(&request));
         let _permit = context.admission.read()?;
         let node = request.get_ref().node_id;
@@ -151,16 +140,13 @@ impl ClusterService for Api {
         Ok(Response::new(v1::GetDiagnosticsResponse { status: Some(status), settings, readiness, metrics, log }))
     }
 
-    async fn set_leader_regions(
-        &self,
-        request: Request<v1::SetLeaderRegionsRequest>,
-    ) -> Result<Response<v1::SetLeaderRegionsResponse>, Status> {
+    async fn set_leader_regions(&self, request: Request<v1::SetLeaderRegionsRequest>) -> Reply<v1::SetLeaderRegionsResponse> {
         let request_context = RequestContext::of(&request);
         let answer = self.change_leader_regions(&request_context, request.into_inner().regions).await?;
         Ok(Response::new(answer))
     }
 
-    async fn list_nodes(&self, _: Request<v1::ListNodesRequest>) -> Result<Response<v1::ListNodesResponse>, Status> {
+    async fn list_nodes(&self, _: Request<v1::ListNodesRequest>) -> Reply<v1::ListNodesResponse> {
         let context = &self.context;
         let Some(cluster) = context.system.cluster() else { return Ok(Response::new(v1::ListNodesResponse::default())) };
         let nodes = cluster.nodes.iter().map(|(node_id, node)| v1::ListedNode {
@@ -175,13 +161,13 @@ impl ClusterService for Api {
         Ok(Response::new(v1::ListNodesResponse { nodes: nodes.collect(), console_url }))
     }
 
-    async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Result<Response<v1::ChangeNodeResponse>, Status> {
+    async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Reply<v1::ChangeNodeResponse> {
         let request_context = RequestContext::of(&request);
         let changed = self.change_node_state(&request_context, request.into_inner()).await?;
         Ok(Response::new(v1::ChangeNodeResponse { changed }))
     }
 
-    async fn finalize_format(&self, request: Request<v1::FinalizeFormatRequest>) -> Result<Response<v1::FinalizeFormatResponse>, Status> {
+    async fn finalize_format(&self, request: Request<v1::FinalizeFormatRequest>) -> Reply<v1::FinalizeFormatResponse> {
         let context = &self.context;
         let _permit = context.admission.change()?;
         // This node's replica of group 0 may be behind, but the answer that nothing is left to
@@ -199,7 +185,7 @@ impl ClusterService for Api {
         Ok(Response::new(v1::FinalizeFormatResponse { format: next.number(), changed }))
     }
 
-    async fn set_strict_rules(&self, request: Request<v1::SetStrictRulesRequest>) -> Result<Response<v1::SetStrictRulesResponse>, Status> {
+    async fn set_strict_rules(&self, request: Request<v1::SetStrictRulesRequest>) -> Reply<v1::SetStrictRulesResponse> {
         let request_context = RequestContext::of(&request);
         let v1::SetStrictRulesRequest { strict, reason, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
@@ -216,7 +202,7 @@ impl ClusterService for Api {
     async fn set_unverified_approvals(
         &self,
         request: Request<v1::SetUnverifiedApprovalsRequest>,
-    ) -> Result<Response<v1::SetUnverifiedApprovalsResponse>, Status> {
+    ) -> Reply<v1::SetUnverifiedApprovalsResponse> {
         let context = &self.context;
         let request_context = RequestContext::of(&request);
         let v1::SetUnverifiedApprovalsRequest { allow, reason, principal } = request.into_inner();

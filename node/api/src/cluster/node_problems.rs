@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use quorus_node_cluster::{fitness::DiskCondition, reach::Reach};
 use quorus_proto::peer::{DataCondition, FailingCopy};
-use quorus_raft::Contact;
-use quorus_raft::NodeId;
+use quorus_raft::{Contact, NodeId};
 use quorus_tasks::failing_sentence;
 
 /// One sentence for each problem of a node.

@@ -26,6 +26,8 @@ use quorus_proto::peer::{
 use quorus_raft::{Group, Host};
 use tonic::{Request, Response, Status};
 
+use crate::Reply;
+
 /// The service that answers probes. Cheap to clone.
 #[derive(Clone)]
 pub struct Prober {
@@ -126,7 +128,7 @@ fn peer_of<T>(request: &Request<T>) -> ConnectedPeer {
 
 #[quorus_macros::service]
 impl NodeService for Prober {
-    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
+    async fn probe(&self, request: Request<ProbeRequest>) -> Reply<ProbeResponse> {
         if self.draining.load(Ordering::Acquire) {
             return Err(Status::unavailable("the node is about to stop"));
         }
@@ -178,7 +180,7 @@ impl NodeService for Prober {
         }))
     }
 
-    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+    async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
         let peer = peer_of(&request);
         match self.running.get() {
             Some(running) => running.registrar.add(request.into_inner(), &peer).await.map(Response::new),
@@ -186,7 +188,7 @@ impl NodeService for Prober {
         }
     }
 
-    async fn share_trust(&self, request: Request<ShareTrustRequest>) -> Result<Response<ShareTrustResponse>, Status> {
+    async fn share_trust(&self, request: Request<ShareTrustRequest>) -> Reply<ShareTrustResponse> {
         let peer = peer_of(&request);
         match self.running.get() {
             Some(running) => running.registrar.share(request.into_inner(), &peer).await.map(Response::new),

@@ -19,7 +19,7 @@ use quorus_proto::{
 };
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Api, flow::queue_service::switched};
+use crate::{Api, Reply, flow::queue_service::switched};
 
 /// Maximum number of schedules that are listed. The others are only counted.
 const LISTED_MAX: usize = 100;
@@ -28,10 +28,7 @@ const TIMES_MAX: usize = 1_000;
 
 #[quorus_macros::service]
 impl RestoreService for Api {
-    async fn get_restore_report(
-        &self,
-        _request: Request<v1::GetRestoreReportRequest>,
-    ) -> Result<Response<v1::GetRestoreReportResponse>, Status> {
+    async fn get_restore_report(&self, _request: Request<v1::GetRestoreReportRequest>) -> Reply<v1::GetRestoreReportResponse> {
         let context = &self.context;
         let _permit = context.admission.read()?;
         context.port.read_barrier().await?;
@@ -80,7 +77,7 @@ impl RestoreService for Api {
         }))
     }
 
-    async fn release_cluster(&self, request: Request<v1::ReleaseClusterRequest>) -> Result<Response<v1::ReleaseClusterResponse>, Status> {
+    async fn release_cluster(&self, request: Request<v1::ReleaseClusterRequest>) -> Reply<v1::ReleaseClusterResponse> {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.change()?;

@@ -6,13 +6,12 @@ use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto
 use quorus_node_service::ServiceContext;
 use quorus_node_service::system::{change::change_resource, overrides};
 use quorus_node_state::formats::Format;
-use quorus_node_state::system::SystemCommand;
-use quorus_node_state::system::{calendar_entry, calendar_override_entry};
+use quorus_node_state::system::{SystemCommand, calendar_entry, calendar_override_entry};
 use quorus_proto::v1;
 use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
-use crate::Api;
+use crate::{Api, Reply};
 
 #[tonic::async_trait]
 impl Kind for v1::Calendar {
@@ -35,18 +34,18 @@ impl Kind for v1::Calendar {
     }
 }
 
-pub(crate) async fn apply(api: &Api, request: Request<v1::ApplyCalendarRequest>) -> Result<Response<v1::ApplyCalendarResponse>, Status> {
+pub(crate) async fn apply(api: &Api, request: Request<v1::ApplyCalendarRequest>) -> Reply<v1::ApplyCalendarResponse> {
     let (changed, revision) = kind::apply(&api.context, request, |request| (request.calendar, request.principal)).await?;
     Ok(Response::new(v1::ApplyCalendarResponse { changed, revision }))
 }
 
-pub(crate) async fn delete(api: &Api, request: Request<v1::DeleteCalendarRequest>) -> Result<Response<v1::DeleteCalendarResponse>, Status> {
+pub(crate) async fn delete(api: &Api, request: Request<v1::DeleteCalendarRequest>) -> Reply<v1::DeleteCalendarResponse> {
     let (revision, warnings) =
         kind::delete::<v1::Calendar, _>(&api.context, request, |request| (Key::shared(request.name), request.principal)).await?;
     Ok(Response::new(v1::DeleteCalendarResponse { revision, warnings }))
 }
 
-pub(crate) async fn list(api: &Api, request: Request<v1::ListCalendarsRequest>) -> Result<Response<v1::ListCalendarsResponse>, Status> {
+pub(crate) async fn list(api: &Api, request: Request<v1::ListCalendarsRequest>) -> Reply<v1::ListCalendarsResponse> {
     let select = |key: &Key| {
         let (book, now) = (api.context.system.resources(), api.context.clock.now());
         let listed = book.calendars.iter().filter(|(name, _)| key.selects(name)).map(|(name, calendar)| v1::CalendarStatus {
@@ -62,10 +61,7 @@ pub(crate) async fn list(api: &Api, request: Request<v1::ListCalendarsRequest>) 
     Ok(Response::new(v1::ListCalendarsResponse { calendars, left_out }))
 }
 
-pub(crate) async fn override_days(
-    api: &Api,
-    request: Request<v1::OverrideCalendarRequest>,
-) -> Result<Response<v1::OverrideCalendarResponse>, Status> {
+pub(crate) async fn override_days(api: &Api, request: Request<v1::OverrideCalendarRequest>) -> Reply<v1::OverrideCalendarResponse> {
     let request_context = RequestContext::of(&request);
     let v1::OverrideCalendarRequest { name, lasts, reason, principal } = request.into_inner();
     let _permit = api.context.admission.change()?;

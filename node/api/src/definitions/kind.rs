@@ -5,8 +5,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use quorus_engine::Principal;
 use quorus_language::applying;
-use quorus_node_request::wire::from_proto;
-use quorus_node_request::wire::{RequestContext, SizeLimit, errors};
+use quorus_node_request::wire::{RequestContext, SizeLimit, errors, from_proto};
 use quorus_node_service::{ServiceContext, system::change::named};
 use quorus_node_service::{
     quotas,
@@ -17,8 +16,7 @@ use quorus_node_state::{
     formats::Format,
     system::{DefinitionKey, SystemCommand},
 };
-use quorus_proto::log::ChangeResource;
-use quorus_proto::v1;
+use quorus_proto::{log::ChangeResource, v1};
 use tonic::{Request, Status};
 
 /// The namespace and the name of a definition. The namespace is empty if the whole cluster shares the kind.

@@ -1,8 +1,7 @@
 //! The gRPC service for notifiers: apply, list, delete and test. Changes go to the leader of group 0.
 
 use futures::StreamExt as _;
-use quorus_engine::Formula;
-use quorus_engine::Principal;
+use quorus_engine::{Formula, Principal};
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;
@@ -13,7 +12,7 @@ use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_serve
 use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
-use crate::Api;
+use crate::{Api, Reply};
 
 /// Each receiver needs a connection.
 const TESTED_AT_ONCE: usize = 32;
@@ -47,18 +46,18 @@ impl Kind for v1::Notifier {
 
 #[quorus_macros::service]
 impl NotifierService for Api {
-    async fn apply_notifier(&self, request: Request<v1::ApplyNotifierRequest>) -> Result<Response<v1::ApplyNotifierResponse>, Status> {
+    async fn apply_notifier(&self, request: Request<v1::ApplyNotifierRequest>) -> Reply<v1::ApplyNotifierResponse> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.notifier, request.principal)).await?;
         Ok(Response::new(v1::ApplyNotifierResponse { changed, revision }))
     }
 
-    async fn delete_notifier(&self, request: Request<v1::DeleteNotifierRequest>) -> Result<Response<v1::DeleteNotifierResponse>, Status> {
+    async fn delete_notifier(&self, request: Request<v1::DeleteNotifierRequest>) -> Reply<v1::DeleteNotifierResponse> {
         let (revision, _) =
             kind::delete::<v1::Notifier, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
         Ok(Response::new(v1::DeleteNotifierResponse { revision }))
     }
 
-    async fn list_notifiers(&self, request: Request<v1::ListNotifiersRequest>) -> Result<Response<v1::ListNotifiersResponse>, Status> {
+    async fn list_notifiers(&self, request: Request<v1::ListNotifiersRequest>) -> Reply<v1::ListNotifiersResponse> {
         let select = |key: &Key| {
             let book = self.context.system.resources();
             let listed = book.notifiers.iter().filter(|(name, _)| key.selects(name)).map(|(_, notifier)| v1::NotifierStatus {
@@ -73,7 +72,7 @@ impl NotifierService for Api {
         Ok(Response::new(v1::ListNotifiersResponse { notifiers, left_out }))
     }
 
-    async fn test_notifier(&self, request: Request<v1::TestNotifierRequest>) -> Result<Response<v1::TestNotifierResponse>, Status> {
+    async fn test_notifier(&self, request: Request<v1::TestNotifierRequest>) -> Reply<v1::TestNotifierResponse> {
         let name = request.into_inner().name;
         let _permit = self.context.admission.change()?;
         self.context.port.read_barrier().await?;

@@ -12,13 +12,12 @@ use quorus_node_service::{
     system::{policies, workflow_pause::find_unconfirmed},
 };
 use quorus_node_state::formats::Format;
-use quorus_node_state::system::SystemCommand;
-use quorus_node_state::system::policy_entry;
+use quorus_node_state::system::{SystemCommand, policy_entry};
 use quorus_proto::v1::{self, policy_service_server::PolicyService};
 use tonic::{Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
-use crate::Api;
+use crate::{Api, Reply};
 
 #[tonic::async_trait]
 impl Kind for v1::Policy {
@@ -47,7 +46,7 @@ impl Kind for v1::Policy {
 
 #[quorus_macros::service]
 impl PolicyService for Api {
-    async fn apply_policy(&self, request: Request<v1::ApplyPolicyRequest>) -> Result<Response<v1::ApplyPolicyResponse>, Status> {
+    async fn apply_policy(&self, request: Request<v1::ApplyPolicyRequest>) -> Reply<v1::ApplyPolicyResponse> {
         let (request_context, policy) = (RequestContext::of(&request), request.get_ref().policy.clone().unwrap_or_default());
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.policy, request.principal)).await?;
         let mut warnings = policy.warnings(&self.context);
@@ -55,7 +54,7 @@ impl PolicyService for Api {
         Ok(Response::new(v1::ApplyPolicyResponse { changed, revision, warnings }))
     }
 
-    async fn delete_policy(&self, request: Request<v1::DeletePolicyRequest>) -> Result<Response<v1::DeletePolicyResponse>, Status> {
+    async fn delete_policy(&self, request: Request<v1::DeletePolicyRequest>) -> Reply<v1::DeletePolicyResponse> {
         let request_context = RequestContext::of(&request);
         let (revision, _) =
             kind::delete::<v1::Policy, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
@@ -63,7 +62,7 @@ impl PolicyService for Api {
         Ok(Response::new(v1::DeletePolicyResponse { revision, unconfirmed_shards }))
     }
 
-    async fn list_policies(&self, request: Request<v1::ListPoliciesRequest>) -> Result<Response<v1::ListPoliciesResponse>, Status> {
+    async fn list_policies(&self, request: Request<v1::ListPoliciesRequest>) -> Reply<v1::ListPoliciesResponse> {
         let select = |key: &Key| {
             let mut listed = policies::list(&self.context, &key.name, self.context.clock.now());
             caller::serving(|serving| listed.iter_mut().for_each(|policy| policy.overrides.retain(|made| may_see(&serving.caller, made))));
@@ -74,7 +73,7 @@ impl PolicyService for Api {
         Ok(Response::new(v1::ListPoliciesResponse { policies, left_out }))
     }
 
-    async fn override_policy(&self, request: Request<v1::OverridePolicyRequest>) -> Result<Response<v1::OverridePolicyResponse>, Status> {
+    async fn override_policy(&self, request: Request<v1::OverridePolicyRequest>) -> Reply<v1::OverridePolicyResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
         policies::change_override(&self.context, &request_context, request.into_inner()).boxed().await.map(Response::new)

@@ -19,10 +19,9 @@ use quorus_node_service::{
     system::change::{check_extension, named, propose, propose_at, refused},
 };
 use quorus_node_service::{ServiceContext, quotas};
-use quorus_node_state::system::Draft;
 use quorus_node_state::{
     codec,
-    system::{ScheduleKey, SystemAnswer, SystemCommand},
+    system::{Draft, ScheduleKey, SystemAnswer, SystemCommand},
 };
 use quorus_proto::{
     log::{
@@ -34,7 +33,7 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::calendars;
-use crate::Api;
+use crate::{Api, Reply};
 
 fn client(channel: Channel) -> ScheduleServiceClient<Channel> {
     ScheduleServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -42,7 +41,7 @@ fn client(channel: Channel) -> ScheduleServiceClient<Channel> {
 
 #[quorus_macros::service]
 impl ScheduleService for Api {
-    async fn apply_schedule(&self, request: Request<v1::ApplyScheduleRequest>) -> Result<Response<v1::ApplyScheduleResponse>, Status> {
+    async fn apply_schedule(&self, request: Request<v1::ApplyScheduleRequest>) -> Reply<v1::ApplyScheduleResponse> {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.change()?;
@@ -80,7 +79,7 @@ impl ScheduleService for Api {
             .await
     }
 
-    async fn get_schedule(&self, request: Request<v1::GetScheduleRequest>) -> Result<Response<v1::GetScheduleResponse>, Status> {
+    async fn get_schedule(&self, request: Request<v1::GetScheduleRequest>) -> Reply<v1::GetScheduleResponse> {
         let v1::GetScheduleRequest { mut namespace, name, next } = request.into_inner();
         named(&mut namespace, &name)?;
         let _permit = self.context.admission.read()?;
@@ -90,7 +89,7 @@ impl ScheduleService for Api {
         Ok(Response::new(v1::GetScheduleResponse { schedule }))
     }
 
-    async fn list_schedules(&self, request: Request<v1::ListSchedulesRequest>) -> Result<Response<v1::ListSchedulesResponse>, Status> {
+    async fn list_schedules(&self, request: Request<v1::ListSchedulesRequest>) -> Reply<v1::ListSchedulesResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListSchedulesRequest { mut namespace, page_size, page_token } = request.into_inner();
         named(&mut namespace, "any")?;
@@ -109,7 +108,7 @@ impl ScheduleService for Api {
         Ok(Response::new(v1::ListSchedulesResponse { schedules, next_page_token: next.unwrap_or_default() }))
     }
 
-    async fn delete_schedule(&self, request: Request<v1::DeleteScheduleRequest>) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
+    async fn delete_schedule(&self, request: Request<v1::DeleteScheduleRequest>) -> Reply<v1::DeleteScheduleResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -130,7 +129,7 @@ impl ScheduleService for Api {
             .await
     }
 
-    async fn pause_schedule(&self, request: Request<v1::PauseScheduleRequest>) -> Result<Response<v1::PauseScheduleResponse>, Status> {
+    async fn pause_schedule(&self, request: Request<v1::PauseScheduleRequest>) -> Reply<v1::PauseScheduleResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -149,7 +148,7 @@ impl ScheduleService for Api {
             .await
     }
 
-    async fn resume_schedule(&self, request: Request<v1::ResumeScheduleRequest>) -> Result<Response<v1::ResumeScheduleResponse>, Status> {
+    async fn resume_schedule(&self, request: Request<v1::ResumeScheduleRequest>) -> Reply<v1::ResumeScheduleResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -167,10 +166,7 @@ impl ScheduleService for Api {
             .await
     }
 
-    async fn trigger_schedule(
-        &self,
-        request: Request<v1::TriggerScheduleRequest>,
-    ) -> Result<Response<v1::TriggerScheduleResponse>, Status> {
+    async fn trigger_schedule(&self, request: Request<v1::TriggerScheduleRequest>) -> Reply<v1::TriggerScheduleResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -200,10 +196,7 @@ impl ScheduleService for Api {
             .await
     }
 
-    async fn backfill_schedule(
-        &self,
-        request: Request<v1::BackfillScheduleRequest>,
-    ) -> Result<Response<v1::BackfillScheduleResponse>, Status> {
+    async fn backfill_schedule(&self, request: Request<v1::BackfillScheduleRequest>) -> Reply<v1::BackfillScheduleResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -247,7 +240,7 @@ impl ScheduleService for Api {
             .await
     }
 
-    async fn cancel_backfill(&self, request: Request<v1::CancelBackfillRequest>) -> Result<Response<v1::CancelBackfillResponse>, Status> {
+    async fn cancel_backfill(&self, request: Request<v1::CancelBackfillRequest>) -> Reply<v1::CancelBackfillResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -257,7 +250,7 @@ impl ScheduleService for Api {
         backfill::cancel(&self.context, &request_context, &message, by).boxed().await.map(Response::new)
     }
 
-    async fn list_firings(&self, request: Request<v1::ListFiringsRequest>) -> Result<Response<v1::ListFiringsResponse>, Status> {
+    async fn list_firings(&self, request: Request<v1::ListFiringsRequest>) -> Reply<v1::ListFiringsResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListFiringsRequest { mut namespace, name, statuses, page_size, page_token } = request.into_inner();
         named(&mut namespace, &name)?;
@@ -289,22 +282,19 @@ impl ScheduleService for Api {
         Ok(Response::new(v1::ListFiringsResponse { firings, next_page_token }))
     }
 
-    async fn apply_calendar(&self, request: Request<v1::ApplyCalendarRequest>) -> Result<Response<v1::ApplyCalendarResponse>, Status> {
+    async fn apply_calendar(&self, request: Request<v1::ApplyCalendarRequest>) -> Reply<v1::ApplyCalendarResponse> {
         calendars::apply(self, request).await
     }
 
-    async fn delete_calendar(&self, request: Request<v1::DeleteCalendarRequest>) -> Result<Response<v1::DeleteCalendarResponse>, Status> {
+    async fn delete_calendar(&self, request: Request<v1::DeleteCalendarRequest>) -> Reply<v1::DeleteCalendarResponse> {
         calendars::delete(self, request).await
     }
 
-    async fn list_calendars(&self, request: Request<v1::ListCalendarsRequest>) -> Result<Response<v1::ListCalendarsResponse>, Status> {
+    async fn list_calendars(&self, request: Request<v1::ListCalendarsRequest>) -> Reply<v1::ListCalendarsResponse> {
         calendars::list(self, request).await
     }
 
-    async fn override_calendar(
-        &self,
-        request: Request<v1::OverrideCalendarRequest>,
-    ) -> Result<Response<v1::OverrideCalendarResponse>, Status> {
+    async fn override_calendar(&self, request: Request<v1::OverrideCalendarRequest>) -> Reply<v1::OverrideCalendarResponse> {
         calendars::override_days(self, request).await
     }
 }

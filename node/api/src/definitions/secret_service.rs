@@ -17,7 +17,7 @@ use quorus_secrets::secret_problems;
 use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
-use crate::Api;
+use crate::{Api, Reply};
 
 #[tonic::async_trait]
 impl Kind for v1::Secret {
@@ -47,18 +47,18 @@ impl Kind for v1::Secret {
 
 #[quorus_macros::service]
 impl SecretService for Api {
-    async fn apply_secret(&self, request: Request<v1::ApplySecretRequest>) -> Result<Response<v1::ApplySecretResponse>, Status> {
+    async fn apply_secret(&self, request: Request<v1::ApplySecretRequest>) -> Reply<v1::ApplySecretResponse> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.secret, request.principal)).await?;
         Ok(Response::new(v1::ApplySecretResponse { changed, revision }))
     }
 
-    async fn delete_secret(&self, request: Request<v1::DeleteSecretRequest>) -> Result<Response<v1::DeleteSecretResponse>, Status> {
+    async fn delete_secret(&self, request: Request<v1::DeleteSecretRequest>) -> Reply<v1::DeleteSecretResponse> {
         let (revision, warnings) =
             kind::delete::<v1::Secret, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
         Ok(Response::new(v1::DeleteSecretResponse { revision, warnings }))
     }
 
-    async fn list_secrets(&self, request: Request<v1::ListSecretsRequest>) -> Result<Response<v1::ListSecretsResponse>, Status> {
+    async fn list_secrets(&self, request: Request<v1::ListSecretsRequest>) -> Reply<v1::ListSecretsResponse> {
         let select = |key: &Key| {
             let status = |rules: &SecretRules| v1::SecretStatus {
                 secret: Some(rules.secret.clone()),

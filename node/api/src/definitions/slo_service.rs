@@ -24,7 +24,7 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
-use crate::Api;
+use crate::{Api, Reply};
 
 #[tonic::async_trait]
 impl Kind for v1::Slo {
@@ -72,12 +72,12 @@ impl Kind for v1::Maintenance {
 
 #[quorus_macros::service]
 impl SloService for Api {
-    async fn apply_slo(&self, request: Request<v1::ApplySloRequest>) -> Result<Response<v1::ApplySloResponse>, Status> {
+    async fn apply_slo(&self, request: Request<v1::ApplySloRequest>) -> Reply<v1::ApplySloResponse> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.slo, request.principal)).await?;
         Ok(Response::new(v1::ApplySloResponse { changed, revision }))
     }
 
-    async fn delete_slo(&self, request: Request<v1::DeleteSloRequest>) -> Result<Response<v1::DeleteSloResponse>, Status> {
+    async fn delete_slo(&self, request: Request<v1::DeleteSloRequest>) -> Reply<v1::DeleteSloResponse> {
         let (revision, _) = kind::delete::<v1::Slo, _>(&self.context, request, |request| {
             (Key { namespace: request.namespace, name: request.name }, request.principal)
         })
@@ -85,7 +85,7 @@ impl SloService for Api {
         Ok(Response::new(v1::DeleteSloResponse { revision }))
     }
 
-    async fn list_slos(&self, request: Request<v1::ListSlosRequest>) -> Result<Response<v1::ListSlosResponse>, Status> {
+    async fn list_slos(&self, request: Request<v1::ListSlosRequest>) -> Reply<v1::ListSlosResponse> {
         let select = |key: &Key| {
             let book = self.context.system.objectives();
             book.slos.iter().filter(|(known, _)| is_selected(key, known)).map(|(known, slo)| self.slo_status(known, slo)).collect()
@@ -96,7 +96,7 @@ impl SloService for Api {
         Ok(Response::new(v1::ListSlosResponse { slos, left_out }))
     }
 
-    async fn override_slo(&self, request: Request<v1::OverrideSloRequest>) -> Result<Response<v1::OverrideSloResponse>, Status> {
+    async fn override_slo(&self, request: Request<v1::OverrideSloRequest>) -> Reply<v1::OverrideSloResponse> {
         let request_context = RequestContext::of(&request);
         let v1::OverrideSloRequest { mut namespace, name, lasts, reason, principal } = request.into_inner();
         named(&mut namespace, &name)?;
@@ -112,18 +112,12 @@ impl SloService for Api {
         Ok(Response::new(v1::OverrideSloResponse { changed }))
     }
 
-    async fn apply_maintenance(
-        &self,
-        request: Request<v1::ApplyMaintenanceRequest>,
-    ) -> Result<Response<v1::ApplyMaintenanceResponse>, Status> {
+    async fn apply_maintenance(&self, request: Request<v1::ApplyMaintenanceRequest>) -> Reply<v1::ApplyMaintenanceResponse> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.maintenance, request.principal)).await?;
         Ok(Response::new(v1::ApplyMaintenanceResponse { changed, revision }))
     }
 
-    async fn delete_maintenance(
-        &self,
-        request: Request<v1::DeleteMaintenanceRequest>,
-    ) -> Result<Response<v1::DeleteMaintenanceResponse>, Status> {
+    async fn delete_maintenance(&self, request: Request<v1::DeleteMaintenanceRequest>) -> Reply<v1::DeleteMaintenanceResponse> {
         let (revision, _) = kind::delete::<v1::Maintenance, _>(&self.context, request, |request| {
             (Key { namespace: request.namespace, name: request.name }, request.principal)
         })
@@ -131,10 +125,7 @@ impl SloService for Api {
         Ok(Response::new(v1::DeleteMaintenanceResponse { revision }))
     }
 
-    async fn list_maintenances(
-        &self,
-        request: Request<v1::ListMaintenancesRequest>,
-    ) -> Result<Response<v1::ListMaintenancesResponse>, Status> {
+    async fn list_maintenances(&self, request: Request<v1::ListMaintenancesRequest>) -> Reply<v1::ListMaintenancesResponse> {
         let select = |key: &Key| {
             let (book, now) = (self.context.system.objectives(), self.context.clock.now());
             let listed = book.maintenances.iter().filter(|(known, _)| is_selected(key, known)).map(|(_, stored)| v1::MaintenanceStatus {

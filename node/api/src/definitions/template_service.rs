@@ -32,7 +32,7 @@ use quorus_text::plural;
 use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
-use crate::Api;
+use crate::{Api, Reply};
 
 /// How many workflows a warning names.
 const NAMED_MAX: usize = 5;
@@ -71,7 +71,7 @@ impl Kind for StepTemplate {
 
 #[quorus_macros::service]
 impl TemplateService for Api {
-    async fn apply_template(&self, request: Request<v1::ApplyTemplateRequest>) -> Result<Response<v1::ApplyTemplateResponse>, Status> {
+    async fn apply_template(&self, request: Request<v1::ApplyTemplateRequest>) -> Reply<v1::ApplyTemplateResponse> {
         let mut template = request.get_ref().template.clone().unwrap_or_default();
         let metadata = template.metadata();
         named(&mut metadata.namespace, &metadata.name)?;
@@ -82,7 +82,7 @@ impl TemplateService for Api {
         Ok(Response::new(v1::ApplyTemplateResponse { changed, revision, warnings }))
     }
 
-    async fn delete_template(&self, request: Request<v1::DeleteTemplateRequest>) -> Result<Response<v1::DeleteTemplateResponse>, Status> {
+    async fn delete_template(&self, request: Request<v1::DeleteTemplateRequest>) -> Reply<v1::DeleteTemplateResponse> {
         let parts = |request: v1::DeleteTemplateRequest| (Key { namespace: request.namespace, name: request.name }, request.principal);
         let (mut key, _) = parts(request.get_ref().clone());
         named(&mut key.namespace, &key.name)?;
@@ -91,7 +91,7 @@ impl TemplateService for Api {
         Ok(Response::new(v1::DeleteTemplateResponse { revision, warnings }))
     }
 
-    async fn list_templates(&self, request: Request<v1::ListTemplatesRequest>) -> Result<Response<v1::ListTemplatesResponse>, Status> {
+    async fn list_templates(&self, request: Request<v1::ListTemplatesRequest>) -> Reply<v1::ListTemplatesResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListTemplatesRequest { mut namespace, name, with_copies, with_shared } = request.into_inner();
         limits::check_namespace(&mut namespace)?;

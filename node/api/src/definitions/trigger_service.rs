@@ -25,11 +25,10 @@ use quorus_node_service::{
     system::change::{check_extension, named, propose, refused},
 };
 use quorus_node_service::{ServiceContext, quotas, system::STRICT_RULES};
-use quorus_node_state::formats::Format;
-use quorus_node_state::system::{Draft, SecretBook};
 use quorus_node_state::{
     codec,
-    system::{SystemAnswer, SystemCommand},
+    formats::Format,
+    system::{Draft, SecretBook, SystemAnswer, SystemCommand},
 };
 use quorus_proto::{
     log::{
@@ -41,7 +40,7 @@ use quorus_proto::{
 use quorus_raft::Group;
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use crate::Api;
+use crate::{Api, Reply};
 
 /// Bytes of event documents in the response to a test. The document of each alert contains the
 /// whole notification, so a few alerts can make a large response.
@@ -55,7 +54,7 @@ fn client(channel: Channel) -> TriggerServiceClient<Channel> {
 
 #[quorus_macros::service]
 impl TriggerService for Api {
-    async fn apply_trigger(&self, request: Request<v1::ApplyTriggerRequest>) -> Result<Response<v1::ApplyTriggerResponse>, Status> {
+    async fn apply_trigger(&self, request: Request<v1::ApplyTriggerRequest>) -> Reply<v1::ApplyTriggerResponse> {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.change()?;
@@ -91,7 +90,7 @@ impl TriggerService for Api {
             .await
     }
 
-    async fn get_trigger(&self, request: Request<v1::GetTriggerRequest>) -> Result<Response<v1::GetTriggerResponse>, Status> {
+    async fn get_trigger(&self, request: Request<v1::GetTriggerRequest>) -> Reply<v1::GetTriggerResponse> {
         let v1::GetTriggerRequest { mut namespace, name } = request.into_inner();
         named(&mut namespace, &name)?;
         let _permit = self.context.admission.read()?;
@@ -99,7 +98,7 @@ impl TriggerService for Api {
         Ok(Response::new(v1::GetTriggerResponse { trigger: Some(self.view_trigger(&namespace, &name, &state)?) }))
     }
 
-    async fn list_triggers(&self, request: Request<v1::ListTriggersRequest>) -> Result<Response<v1::ListTriggersResponse>, Status> {
+    async fn list_triggers(&self, request: Request<v1::ListTriggersRequest>) -> Reply<v1::ListTriggersResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListTriggersRequest { mut namespace, page_size, page_token } = request.into_inner();
         named(&mut namespace, "any")?;
@@ -114,7 +113,7 @@ impl TriggerService for Api {
         Ok(Response::new(v1::ListTriggersResponse { triggers, next_page_token: next.unwrap_or_default() }))
     }
 
-    async fn delete_trigger(&self, request: Request<v1::DeleteTriggerRequest>) -> Result<Response<v1::DeleteTriggerResponse>, Status> {
+    async fn delete_trigger(&self, request: Request<v1::DeleteTriggerRequest>) -> Reply<v1::DeleteTriggerResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -132,7 +131,7 @@ impl TriggerService for Api {
             .await
     }
 
-    async fn pause_trigger(&self, request: Request<v1::PauseTriggerRequest>) -> Result<Response<v1::PauseTriggerResponse>, Status> {
+    async fn pause_trigger(&self, request: Request<v1::PauseTriggerRequest>) -> Reply<v1::PauseTriggerResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -152,7 +151,7 @@ impl TriggerService for Api {
             .await
     }
 
-    async fn resume_trigger(&self, request: Request<v1::ResumeTriggerRequest>) -> Result<Response<v1::ResumeTriggerResponse>, Status> {
+    async fn resume_trigger(&self, request: Request<v1::ResumeTriggerRequest>) -> Reply<v1::ResumeTriggerResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         named(&mut message.namespace, &message.name)?;
@@ -170,7 +169,7 @@ impl TriggerService for Api {
             .await
     }
 
-    async fn test_trigger(&self, request: Request<v1::TestTriggerRequest>) -> Result<Response<v1::TestTriggerResponse>, Status> {
+    async fn test_trigger(&self, request: Request<v1::TestTriggerRequest>) -> Reply<v1::TestTriggerResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::TestTriggerRequest { mut namespace, mut name, trigger, body, headers } = request.into_inner();
         let _permit = self.context.admission.read()?;

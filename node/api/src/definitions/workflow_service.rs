@@ -1,8 +1,7 @@
 //! The service for workflows: apply, read, list, delete, plan. Changes go to the leader of group 0;
 //! everything else is answered from this node's replica of group 0.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -22,17 +21,16 @@ use quorus_node_service::{
     },
 };
 use quorus_node_service::{quotas, system::STRICT_RULES};
-use quorus_node_state::system::{DefinitionKey, Draft};
 use quorus_node_state::{
     limits::{LimitRules, LimitTarget, hosts_by_step},
-    system::{SystemAnswer, SystemCommand, WorkflowVersion},
+    system::{DefinitionKey, Draft, SystemAnswer, SystemCommand, WorkflowVersion},
 };
 use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
 use quorus_raft::Group;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use crate::{
-    Api,
+    Api, Reply,
     flow::queue_service::{switched, switched_whole},
 };
 
@@ -82,7 +80,7 @@ impl Checked {
 
 #[quorus_macros::service]
 impl WorkflowService for Api {
-    async fn apply_workflow(&self, request: Request<v1::ApplyWorkflowRequest>) -> Result<Response<v1::ApplyWorkflowResponse>, Status> {
+    async fn apply_workflow(&self, request: Request<v1::ApplyWorkflowRequest>) -> Reply<v1::ApplyWorkflowResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let mut message = request.into_inner();
@@ -124,7 +122,7 @@ impl WorkflowService for Api {
             .map(|response| answer(response.into_inner()))
     }
 
-    async fn get_workflow(&self, request: Request<v1::GetWorkflowRequest>) -> Result<Response<v1::GetWorkflowResponse>, Status> {
+    async fn get_workflow(&self, request: Request<v1::GetWorkflowRequest>) -> Reply<v1::GetWorkflowResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::GetWorkflowRequest { mut namespace, name, version: number } = request.into_inner();
         limits::check_namespace(&mut namespace)?;
@@ -144,7 +142,7 @@ impl WorkflowService for Api {
         Ok(Response::new(v1::GetWorkflowResponse { workflow: Some(shown) }))
     }
 
-    async fn list_workflows(&self, request: Request<v1::ListWorkflowsRequest>) -> Result<Response<v1::ListWorkflowsResponse>, Status> {
+    async fn list_workflows(&self, request: Request<v1::ListWorkflowsRequest>) -> Reply<v1::ListWorkflowsResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListWorkflowsRequest { mut namespace, page_size, page_token } = request.into_inner();
         limits::check_namespace(&mut namespace)?;
@@ -162,10 +160,7 @@ impl WorkflowService for Api {
         Ok(Response::new(v1::ListWorkflowsResponse { workflows, next_page_token: next.unwrap_or_default() }))
     }
 
-    async fn list_workflow_versions(
-        &self,
-        request: Request<v1::ListWorkflowVersionsRequest>,
-    ) -> Result<Response<v1::ListWorkflowVersionsResponse>, Status> {
+    async fn list_workflow_versions(&self, request: Request<v1::ListWorkflowVersionsRequest>) -> Reply<v1::ListWorkflowVersionsResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListWorkflowVersionsRequest { mut namespace, name, page_size, page_token } = request.into_inner();
         limits::check_namespace(&mut namespace)?;
@@ -190,7 +185,7 @@ impl WorkflowService for Api {
         Ok(Response::new(v1::ListWorkflowVersionsResponse { versions, next_page_token }))
     }
 
-    async fn delete_workflow(&self, request: Request<v1::DeleteWorkflowRequest>) -> Result<Response<v1::DeleteWorkflowResponse>, Status> {
+    async fn delete_workflow(&self, request: Request<v1::DeleteWorkflowRequest>) -> Reply<v1::DeleteWorkflowResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         limits::check_namespace(&mut message.namespace)?;
@@ -214,7 +209,7 @@ impl WorkflowService for Api {
             .map(|answer| answer.map(|answer| v1::DeleteWorkflowResponse { warnings, ..answer }))
     }
 
-    async fn pause_workflow(&self, request: Request<v1::PauseWorkflowRequest>) -> Result<Response<v1::PauseWorkflowResponse>, Status> {
+    async fn pause_workflow(&self, request: Request<v1::PauseWorkflowRequest>) -> Reply<v1::PauseWorkflowResponse> {
         let request_context = RequestContext::of(&request);
         let v1::PauseWorkflowRequest { namespace, name, reason, principal } = request.into_inner();
         let principal = from_proto::principal(principal);
@@ -223,14 +218,14 @@ impl WorkflowService for Api {
         Ok(Response::new(v1::PauseWorkflowResponse { changed, revision, unconfirmed_shards }))
     }
 
-    async fn resume_workflow(&self, request: Request<v1::ResumeWorkflowRequest>) -> Result<Response<v1::ResumeWorkflowResponse>, Status> {
+    async fn resume_workflow(&self, request: Request<v1::ResumeWorkflowRequest>) -> Reply<v1::ResumeWorkflowResponse> {
         let request_context = RequestContext::of(&request);
         let v1::ResumeWorkflowRequest { namespace, name, principal } = request.into_inner();
         let changed = resume_workflow(&self.context, &request_context, (namespace, name), from_proto::principal(principal)).await?;
         Ok(Response::new(v1::ResumeWorkflowResponse { changed }))
     }
 
-    async fn plan_workflow(&self, request: Request<v1::PlanWorkflowRequest>) -> Result<Response<v1::PlanWorkflowResponse>, Status> {
+    async fn plan_workflow(&self, request: Request<v1::PlanWorkflowRequest>) -> Reply<v1::PlanWorkflowResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let _permit = self.context.admission.read()?;
         let message = request.into_inner();

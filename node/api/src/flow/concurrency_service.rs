@@ -3,19 +3,16 @@
 use quorus_node_request::wire::{SizeLimit, errors, limits, to_proto};
 use quorus_node_state::system::{SlotKey, SlotRun};
 use quorus_proto::v1::{self, concurrency_service_server::ConcurrencyService};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use crate::Api;
+use crate::{Api, Reply};
 
 /// Maximum number of holders, and of waiting runs, that are shown of each key.
 const SHOWN_MAX: usize = 10;
 
 #[quorus_macros::service]
 impl ConcurrencyService for Api {
-    async fn list_concurrency(
-        &self,
-        request: Request<v1::ListConcurrencyRequest>,
-    ) -> Result<Response<v1::ListConcurrencyResponse>, Status> {
+    async fn list_concurrency(&self, request: Request<v1::ListConcurrencyRequest>) -> Reply<v1::ListConcurrencyResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListConcurrencyRequest { mut namespace, workflow, page_size, page_token } = request.into_inner();
         let _permit = self.context.admission.read()?;

@@ -14,18 +14,17 @@ use quorus_node_request::{
 };
 use quorus_node_service::{ServiceContext, open_runs_here, system::change::require_format};
 use quorus_node_service::{quotas, system::STRICT_RULES};
-use quorus_node_state::system::SystemCommand;
 use quorus_node_state::{
     formats::Format,
     limits::{LimitSpec, LimitTarget},
-    system::FlowCommand,
+    system::{FlowCommand, SystemCommand},
 };
 use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_service_server::LimitService};
 use quorus_raft::NodeId;
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    Api,
+    Api, Reply,
     definitions::kind::{self, Key, Kind},
     fan_out,
 };
@@ -95,19 +94,19 @@ fn stored(limit: v1::Limit) -> Result<LimitSpec, Status> {
 
 #[quorus_macros::service]
 impl LimitService for Api {
-    async fn apply_limit(&self, request: Request<v1::ApplyLimitRequest>) -> Result<Response<v1::ApplyLimitResponse>, Status> {
+    async fn apply_limit(&self, request: Request<v1::ApplyLimitRequest>) -> Reply<v1::ApplyLimitResponse> {
         let warnings = request.get_ref().limit.iter().flat_map(|limit| limit.warnings(&self.context)).collect();
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.limit, request.principal)).await?;
         Ok(Response::new(v1::ApplyLimitResponse { changed, revision, warnings }))
     }
 
-    async fn delete_limit(&self, request: Request<v1::DeleteLimitRequest>) -> Result<Response<v1::DeleteLimitResponse>, Status> {
+    async fn delete_limit(&self, request: Request<v1::DeleteLimitRequest>) -> Reply<v1::DeleteLimitResponse> {
         let (revision, warnings) =
             kind::delete::<v1::Limit, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
         Ok(Response::new(v1::DeleteLimitResponse { revision, warnings }))
     }
 
-    async fn list_limits(&self, request: Request<v1::ListLimitsRequest>) -> Result<Response<v1::ListLimitsResponse>, Status> {
+    async fn list_limits(&self, request: Request<v1::ListLimitsRequest>) -> Reply<v1::ListLimitsResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let v1::ListLimitsRequest { name, usage } = request.into_inner();
@@ -145,7 +144,7 @@ impl LimitService for Api {
         Ok(Response::new(v1::ListLimitsResponse { limits, left_out, ..quotas }))
     }
 
-    async fn reset_breaker(&self, request: Request<v1::ResetBreakerRequest>) -> Result<Response<v1::ResetBreakerResponse>, Status> {
+    async fn reset_breaker(&self, request: Request<v1::ResetBreakerRequest>) -> Reply<v1::ResetBreakerResponse> {
         let v1::ResetBreakerRequest { name, key, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
         self.limit_exists(&name).await?;

@@ -10,11 +10,11 @@ use quorus_proto::v1::{self, queue_service_client::QueueServiceClient, queue_ser
 use tonic::{Request, Response, Status};
 
 use super::worker_admin;
-use crate::{Api, fan_out};
+use crate::{Api, Reply, fan_out};
 
 #[quorus_macros::service]
 impl QueueService for Api {
-    async fn list_queues(&self, request: Request<v1::ListQueuesRequest>) -> Result<Response<v1::ListQueuesResponse>, Status> {
+    async fn list_queues(&self, request: Request<v1::ListQueuesRequest>) -> Reply<v1::ListQueuesResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let message = request.into_inner();
@@ -64,14 +64,14 @@ impl QueueService for Api {
         Ok(Response::new(v1::ListQueuesResponse { queues, missing_nodes, left_out }))
     }
 
-    async fn pause_queue(&self, request: Request<v1::PauseQueueRequest>) -> Result<Response<v1::PauseQueueResponse>, Status> {
+    async fn pause_queue(&self, request: Request<v1::PauseQueueRequest>) -> Reply<v1::PauseQueueResponse> {
         let request_context = RequestContext::of(&request);
         let v1::PauseQueueRequest { queue, reason, principal } = request.into_inner();
         let changed = self.set_queue(&request_context, queue, true, principal, reason).await?;
         Ok(Response::new(v1::PauseQueueResponse { changed }))
     }
 
-    async fn resume_queue(&self, request: Request<v1::ResumeQueueRequest>) -> Result<Response<v1::ResumeQueueResponse>, Status> {
+    async fn resume_queue(&self, request: Request<v1::ResumeQueueRequest>) -> Reply<v1::ResumeQueueResponse> {
         let request_context = RequestContext::of(&request);
         let v1::ResumeQueueRequest { queue, principal } = request.into_inner();
         let changed = self.set_queue(&request_context, queue, false, principal, String::new()).await?;

@@ -12,11 +12,11 @@ use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::queue_service::switched;
-use crate::{Api, fan_out};
+use crate::{Api, Reply, fan_out};
 
 #[quorus_macros::service]
 impl WorkerAdminService for Api {
-    async fn list_workers(&self, request: Request<v1::ListWorkersRequest>) -> Result<Response<v1::ListWorkersResponse>, Status> {
+    async fn list_workers(&self, request: Request<v1::ListWorkersRequest>) -> Reply<v1::ListWorkersResponse> {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.read()?;
@@ -38,14 +38,14 @@ impl WorkerAdminService for Api {
         Ok(Response::new(v1::ListWorkersResponse { workers, missing_nodes, left_out }))
     }
 
-    async fn drain_worker(&self, request: Request<v1::DrainWorkerRequest>) -> Result<Response<v1::DrainWorkerResponse>, Status> {
+    async fn drain_worker(&self, request: Request<v1::DrainWorkerRequest>) -> Reply<v1::DrainWorkerResponse> {
         let request_context = RequestContext::of(&request);
         let v1::DrainWorkerRequest { name, reason, principal } = request.into_inner();
         let changed = self.set_worker(&request_context, name, true, principal, reason).await?;
         Ok(Response::new(v1::DrainWorkerResponse { changed }))
     }
 
-    async fn undrain_worker(&self, request: Request<v1::UndrainWorkerRequest>) -> Result<Response<v1::UndrainWorkerResponse>, Status> {
+    async fn undrain_worker(&self, request: Request<v1::UndrainWorkerRequest>) -> Reply<v1::UndrainWorkerResponse> {
         let request_context = RequestContext::of(&request);
         let v1::UndrainWorkerRequest { name, principal } = request.into_inner();
         let changed = self.set_worker(&request_context, name, false, principal, String::new()).await?;

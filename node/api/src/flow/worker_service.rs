@@ -12,8 +12,7 @@ use quorus_node_request::{
     caller::WorkerBounds,
     wire::{errors, errors::reason, limits},
 };
-use quorus_node_workers::gateway::ALIVE_EVERY;
-use quorus_node_workers::gateway::{Gateway, WorkerSession};
+use quorus_node_workers::gateway::{ALIVE_EVERY, Gateway, WorkerSession};
 use quorus_proto::v1::{
     RegisterWorker, WorkRequest, WorkResponse, WorkerRegistered, work_request, work_response, worker_service_server::WorkerService,
 };
@@ -22,6 +21,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::worker_batches;
+use crate::Reply;
 
 /// Accepts the streams of workers.
 pub struct Workers {
@@ -43,7 +43,7 @@ pub struct Workers {
 impl WorkerService for Workers {
     type WorkStream = Pin<Box<dyn Stream<Item = Result<WorkResponse, Status>> + Send>>;
 
-    async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Result<Response<Self::WorkStream>, Status> {
+    async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Reply<Self::WorkStream> {
         if self.draining.is_cancelled() || (self.is_drained)() {
             let message = "this node is drained, or about to stop: open a stream to another one";
             return Err(errors::retry_later(Code::Unavailable, reason::DRAINING, message, std::time::Duration::from_millis(50)));

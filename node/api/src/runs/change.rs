@@ -4,9 +4,10 @@ use quorus_engine::Command;
 use quorus_node_request::wire::RequestContext;
 use quorus_node_service::{Answered, Change, ChangeRun, RunChange, ServiceContext, change_run};
 use quorus_proto::v1;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use super::run_view;
+use crate::Reply;
 
 /// Signals, cancels or terminates a run, and returns it.
 pub(crate) async fn change_and_show(
@@ -33,7 +34,7 @@ pub(crate) async fn change_once<M: RunChange>(
     request: Request<M>,
     command: impl FnOnce(&M) -> Command,
     answer: impl FnOnce(Option<v1::Run>) -> M::Answer,
-) -> Result<Response<M::Answer>, Status> {
+) -> Reply<M::Answer> {
     let request_context = RequestContext::of(&request);
     let size_limit = request_context.size_limit()?;
     let mut message = request.into_inner();

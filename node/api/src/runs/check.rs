@@ -8,12 +8,11 @@ use quorus_node_request::{
 };
 use quorus_node_service::{ServiceContext, read_barrier, route::other_nodes, uid_of};
 use quorus_proto::v1;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Response};
 
-pub(super) async fn check_run(
-    context: &Arc<ServiceContext>,
-    request: Request<v1::CheckRunRequest>,
-) -> Result<Response<v1::CheckRunResponse>, Status> {
+use crate::Reply;
+
+pub(super) async fn check_run(context: &Arc<ServiceContext>, request: Request<v1::CheckRunRequest>) -> Reply<v1::CheckRunResponse> {
     let request_context = RequestContext::of(&request);
     let mut message = request.into_inner();
     limits::check_run_key(&mut message.namespace, &message.run_id)?;

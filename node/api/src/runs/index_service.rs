@@ -22,7 +22,7 @@ use quorus_raft::GroupId;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::dead_letter;
-use crate::Api;
+use crate::{Api, Reply};
 
 pub(crate) fn client(channel: Channel) -> IndexServiceClient<Channel> {
     IndexServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -30,7 +30,7 @@ pub(crate) fn client(channel: Channel) -> IndexServiceClient<Channel> {
 
 #[quorus_macros::service]
 impl IndexService for Api {
-    async fn count_runs(&self, request: Request<v1::CountRunsRequest>) -> Result<Response<v1::CountRunsResponse>, Status> {
+    async fn count_runs(&self, request: Request<v1::CountRunsRequest>) -> Reply<v1::CountRunsResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         let _permit = self.context.admission.read()?;
@@ -48,13 +48,13 @@ impl IndexService for Api {
         Ok(Response::new(counted.answer()))
     }
 
-    async fn list_namespaces(&self, request: Request<v1::ListNamespacesRequest>) -> Result<Response<v1::ListNamespacesResponse>, Status> {
+    async fn list_namespaces(&self, request: Request<v1::ListNamespacesRequest>) -> Reply<v1::ListNamespacesResponse> {
         let _permit = self.context.admission.read()?;
         let names = namespaces::list(&self.context, &RequestContext::of(&request)).await?;
         Ok(Response::new(v1::ListNamespacesResponse { namespaces: names.into_iter().map(|name| v1::ListedNamespace { name }).collect() }))
     }
 
-    async fn purge_run(&self, request: Request<v1::PurgeRunRequest>) -> Result<Response<v1::PurgeRunResponse>, Status> {
+    async fn purge_run(&self, request: Request<v1::PurgeRunRequest>) -> Reply<v1::PurgeRunResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         limits::check_run_key(&mut message.namespace, &message.run_id)?;
@@ -71,19 +71,13 @@ impl IndexService for Api {
             .await
     }
 
-    async fn list_dead_letters(
-        &self,
-        request: Request<v1::ListDeadLettersRequest>,
-    ) -> Result<Response<v1::ListDeadLettersResponse>, Status> {
+    async fn list_dead_letters(&self, request: Request<v1::ListDeadLettersRequest>) -> Reply<v1::ListDeadLettersResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.read()?;
         dead_letter::list(&self.context, &request_context, request.into_inner()).await.map(Response::new)
     }
 
-    async fn redrive_dead_letter(
-        &self,
-        request: Request<v1::RedriveDeadLetterRequest>,
-    ) -> Result<Response<v1::RedriveDeadLetterResponse>, Status> {
+    async fn redrive_dead_letter(&self, request: Request<v1::RedriveDeadLetterRequest>) -> Reply<v1::RedriveDeadLetterResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let mut message = request.into_inner();
@@ -99,10 +93,7 @@ impl IndexService for Api {
             .await
     }
 
-    async fn discard_dead_letter(
-        &self,
-        request: Request<v1::DiscardDeadLetterRequest>,
-    ) -> Result<Response<v1::DiscardDeadLetterResponse>, Status> {
+    async fn discard_dead_letter(&self, request: Request<v1::DiscardDeadLetterRequest>) -> Reply<v1::DiscardDeadLetterResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         limits::check_run_key(&mut message.namespace, &message.run_id)?;

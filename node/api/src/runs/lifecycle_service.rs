@@ -11,18 +11,18 @@ use quorus_node_service::{
 };
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, lifecycle_service_server::LifecycleService};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::{
     approvals,
     change::{change_and_show, change_once},
     explain, run_view,
 };
-use crate::Api;
+use crate::{Api, Reply};
 
 #[quorus_macros::service]
 impl LifecycleService for Api {
-    async fn signal_run(&self, request: Request<v1::SignalRunRequest>) -> Result<Response<v1::SignalRunResponse>, Status> {
+    async fn signal_run(&self, request: Request<v1::SignalRunRequest>) -> Reply<v1::SignalRunResponse> {
         let request_context = RequestContext::of(&request);
         let v1::SignalRunRequest { namespace, run_id, name, signal_id, payload, principal } = request.into_inner();
         let signal = Signal { name, id: signal_id, payload: payload.map(from_proto::payload) };
@@ -31,10 +31,7 @@ impl LifecycleService for Api {
         Ok(request_context.answer(v1::SignalRunResponse { run }))
     }
 
-    async fn signal_with_start_run(
-        &self,
-        request: Request<v1::SignalWithStartRunRequest>,
-    ) -> Result<Response<v1::SignalWithStartRunResponse>, Status> {
+    async fn signal_with_start_run(&self, request: Request<v1::SignalWithStartRunRequest>) -> Reply<v1::SignalWithStartRunResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let v1::SignalWithStartRunRequest { start, name, signal_id, payload } = request.into_inner();
@@ -49,7 +46,7 @@ impl LifecycleService for Api {
         Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing, warnings }))
     }
 
-    async fn approve_step(&self, request: Request<v1::ApproveStepRequest>) -> Result<Response<v1::ApproveStepResponse>, Status> {
+    async fn approve_step(&self, request: Request<v1::ApproveStepRequest>) -> Reply<v1::ApproveStepResponse> {
         let command = |message: &v1::ApproveStepRequest| Command::Approve {
             step: StepId::from(message.step.as_str()),
             approve: !message.reject,
@@ -59,13 +56,13 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::ApproveStepResponse { run }).await
     }
 
-    async fn list_approvals(&self, request: Request<v1::ListApprovalsRequest>) -> Result<Response<v1::ListApprovalsResponse>, Status> {
+    async fn list_approvals(&self, request: Request<v1::ListApprovalsRequest>) -> Reply<v1::ListApprovalsResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.read()?;
         approvals::list(&self.context, &request_context, request.into_inner()).await.map(Response::new)
     }
 
-    async fn pause_run(&self, request: Request<v1::PauseRunRequest>) -> Result<Response<v1::PauseRunResponse>, Status> {
+    async fn pause_run(&self, request: Request<v1::PauseRunRequest>) -> Reply<v1::PauseRunResponse> {
         let command = |message: &v1::PauseRunRequest| Command::Pause {
             principal: from_proto::principal(message.principal.clone()),
             reason: message.reason.clone(),
@@ -73,7 +70,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::PauseRunResponse { run }).await
     }
 
-    async fn resume_run(&self, request: Request<v1::ResumeRunRequest>) -> Result<Response<v1::ResumeRunResponse>, Status> {
+    async fn resume_run(&self, request: Request<v1::ResumeRunRequest>) -> Reply<v1::ResumeRunResponse> {
         let command = |message: &v1::ResumeRunRequest| Command::Resume {
             principal: from_proto::principal(message.principal.clone()),
             reason: message.reason.clone(),
@@ -82,7 +79,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::ResumeRunResponse { run }).await
     }
 
-    async fn retry_run(&self, request: Request<v1::RetryRunRequest>) -> Result<Response<v1::RetryRunResponse>, Status> {
+    async fn retry_run(&self, request: Request<v1::RetryRunRequest>) -> Reply<v1::RetryRunResponse> {
         let command = |message: &v1::RetryRunRequest| Command::Retry {
             principal: from_proto::principal(message.principal.clone()),
             reason: message.reason.clone(),
@@ -91,7 +88,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::RetryRunResponse { run }).await
     }
 
-    async fn restart_run(&self, request: Request<v1::RestartRunRequest>) -> Result<Response<v1::RestartRunResponse>, Status> {
+    async fn restart_run(&self, request: Request<v1::RestartRunRequest>) -> Reply<v1::RestartRunResponse> {
         let command = |message: &v1::RestartRunRequest| Command::RestartFrom {
             step: StepId::from(message.step.as_str()),
             principal: from_proto::principal(message.principal.clone()),
@@ -100,7 +97,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::RestartRunResponse { run }).await
     }
 
-    async fn skip_step(&self, request: Request<v1::SkipStepRequest>) -> Result<Response<v1::SkipStepResponse>, Status> {
+    async fn skip_step(&self, request: Request<v1::SkipStepRequest>) -> Reply<v1::SkipStepResponse> {
         let command = |message: &v1::SkipStepRequest| Command::Skip {
             step: StepId::from(message.step.as_str()),
             output: message.output.clone().map(from_proto::payload),
@@ -110,7 +107,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::SkipStepResponse { run }).await
     }
 
-    async fn compensate_run(&self, request: Request<v1::CompensateRunRequest>) -> Result<Response<v1::CompensateRunResponse>, Status> {
+    async fn compensate_run(&self, request: Request<v1::CompensateRunRequest>) -> Reply<v1::CompensateRunResponse> {
         let command = |message: &v1::CompensateRunRequest| Command::Compensate {
             principal: from_proto::principal(message.principal.clone()),
             reason: message.reason.clone(),
@@ -119,7 +116,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::CompensateRunResponse { run }).await
     }
 
-    async fn migrate_run(&self, mut request: Request<v1::MigrateRunRequest>) -> Result<Response<v1::MigrateRunResponse>, Status> {
+    async fn migrate_run(&self, mut request: Request<v1::MigrateRunRequest>) -> Reply<v1::MigrateRunResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let message = request.get_mut();
@@ -141,7 +138,7 @@ impl LifecycleService for Api {
         Ok(answer)
     }
 
-    async fn annotate_run(&self, request: Request<v1::AnnotateRunRequest>) -> Result<Response<v1::AnnotateRunResponse>, Status> {
+    async fn annotate_run(&self, request: Request<v1::AnnotateRunRequest>) -> Reply<v1::AnnotateRunResponse> {
         if request.get_ref().incident {
             require_format(&self.context, Format::V3, "incidents can be recorded").await?;
         }
@@ -154,7 +151,7 @@ impl LifecycleService for Api {
         change_once(&self.context, request, command, |run| v1::AnnotateRunResponse { run }).await
     }
 
-    async fn explain_run(&self, request: Request<v1::ExplainRunRequest>) -> Result<Response<v1::ExplainRunResponse>, Status> {
+    async fn explain_run(&self, request: Request<v1::ExplainRunRequest>) -> Reply<v1::ExplainRunResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let mut message = request.into_inner();

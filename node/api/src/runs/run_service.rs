@@ -17,11 +17,11 @@ use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
 use super::{change::change_and_show, commands, history, items, reference::Reference, run_view, start_wait::Wait, steps, watch};
-use crate::Api;
+use crate::{Api, Reply};
 
 impl Api {
     /// Starts a run or a dry run, and shows it. If the request asks for it, the answer waits for the end of the run.
-    async fn start_and_show(&self, request: Request<v1::StartRunRequest>, dry_run: bool) -> Result<Response<v1::StartRunResponse>, Status> {
+    async fn start_and_show(&self, request: Request<v1::StartRunRequest>, dry_run: bool) -> Reply<v1::StartRunResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let wait = Wait::of(self, &request_context, request.get_ref(), dry_run)?;
@@ -61,17 +61,17 @@ impl Api {
 
 #[quorus_macros::service]
 impl RunService for Api {
-    async fn start_run(&self, request: Request<v1::StartRunRequest>) -> Result<Response<v1::StartRunResponse>, Status> {
+    async fn start_run(&self, request: Request<v1::StartRunRequest>) -> Reply<v1::StartRunResponse> {
         self.start_and_show(request, false).await
     }
 
-    async fn start_dry_run(&self, request: Request<v1::StartDryRunRequest>) -> Result<Response<v1::StartDryRunResponse>, Status> {
+    async fn start_dry_run(&self, request: Request<v1::StartDryRunRequest>) -> Reply<v1::StartDryRunResponse> {
         require_format(&self.context, Format::V4, "dry runs can be started").await?;
         let answer = self.start_and_show(request.map(|message| message.start.unwrap_or_default()), true).await?;
         Ok(answer.map(|v1::StartRunResponse { run, existing, warnings }| v1::StartDryRunResponse { run, existing, warnings }))
     }
 
-    async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::GetRunResponse>, Status> {
+    async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Reply<v1::GetRunResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let mut message = request.into_inner();
@@ -105,11 +105,11 @@ impl RunService for Api {
         Ok(request_context.answer(v1::GetRunResponse { run: Some(run), as_of }))
     }
 
-    async fn check_run(&self, request: Request<v1::CheckRunRequest>) -> Result<Response<v1::CheckRunResponse>, Status> {
+    async fn check_run(&self, request: Request<v1::CheckRunRequest>) -> Reply<v1::CheckRunResponse> {
         super::check::check_run(&self.context, request).await
     }
 
-    async fn get_payload(&self, request: Request<v1::GetPayloadRequest>) -> Result<Response<v1::GetPayloadResponse>, Status> {
+    async fn get_payload(&self, request: Request<v1::GetPayloadRequest>) -> Reply<v1::GetPayloadResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let message = request.into_inner();
@@ -125,7 +125,7 @@ impl RunService for Api {
         reference.resolve(&self.context, shard, size_limit).map(Response::new)
     }
 
-    async fn list_runs(&self, request: Request<v1::ListRunsRequest>) -> Result<Response<v1::ListRunsResponse>, Status> {
+    async fn list_runs(&self, request: Request<v1::ListRunsRequest>) -> Reply<v1::ListRunsResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.read()?;
         list_runs(&self.context, &request_context, request.into_inner()).await.map(Response::new)
@@ -133,7 +133,7 @@ impl RunService for Api {
 
     type WatchRunStream = Pin<Box<dyn Stream<Item = Result<v1::WatchRunResponse, Status>> + Send>>;
 
-    async fn watch_run(&self, request: Request<v1::WatchRunRequest>) -> Result<Response<Self::WatchRunStream>, Status> {
+    async fn watch_run(&self, request: Request<v1::WatchRunRequest>) -> Reply<Self::WatchRunStream> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let mut message = request.into_inner();
@@ -157,7 +157,7 @@ impl RunService for Api {
         Ok(Response::new(Box::pin(stream)))
     }
 
-    async fn get_run_history(&self, request: Request<v1::GetRunHistoryRequest>) -> Result<Response<v1::GetRunHistoryResponse>, Status> {
+    async fn get_run_history(&self, request: Request<v1::GetRunHistoryRequest>) -> Reply<v1::GetRunHistoryResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         limits::check_run_key(&mut message.namespace, &message.run_id)?;
@@ -173,7 +173,7 @@ impl RunService for Api {
         Ok(request_context.answer(v1::GetRunHistoryResponse { as_of, ..page }))
     }
 
-    async fn list_items(&self, request: Request<v1::ListItemsRequest>) -> Result<Response<v1::ListItemsResponse>, Status> {
+    async fn list_items(&self, request: Request<v1::ListItemsRequest>) -> Reply<v1::ListItemsResponse> {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         limits::check_run_key(&mut message.namespace, &message.run_id)?;
@@ -187,7 +187,7 @@ impl RunService for Api {
         items::page(&self.context, shard, &message, request_context.size_limit()?).map(Response::new)
     }
 
-    async fn cancel_run(&self, request: Request<v1::CancelRunRequest>) -> Result<Response<v1::CancelRunResponse>, Status> {
+    async fn cancel_run(&self, request: Request<v1::CancelRunRequest>) -> Reply<v1::CancelRunResponse> {
         let request_context = RequestContext::of(&request);
         let v1::CancelRunRequest { namespace, run_id, reason, principal, no_compensate } = request.into_inner();
         let change = Change::Cancel { reason, compensate: !no_compensate };
@@ -196,7 +196,7 @@ impl RunService for Api {
         Ok(request_context.answer(v1::CancelRunResponse { run }))
     }
 
-    async fn terminate_run(&self, request: Request<v1::TerminateRunRequest>) -> Result<Response<v1::TerminateRunResponse>, Status> {
+    async fn terminate_run(&self, request: Request<v1::TerminateRunRequest>) -> Reply<v1::TerminateRunResponse> {
         let request_context = RequestContext::of(&request);
         let v1::TerminateRunRequest { namespace, run_id, reason, principal } = request.into_inner();
         let change = ChangeRun { namespace, run_id, principal: from_proto::principal(principal), change: Change::Terminate { reason } };

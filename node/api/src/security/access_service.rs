@@ -1,9 +1,8 @@
 //! The service for access rules: grants, issuers, keys, and questions about them.
 
 use futures::FutureExt as _;
-use quorus_engine::Principal;
+use quorus_engine::{Formula, Principal, Timestamp};
 
-use quorus_engine::{Formula, Timestamp};
 use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide, fixed_keys, is_token_id};
 use quorus_node_base::{api_key, trust::Credentials};
 use quorus_node_request::{
@@ -28,7 +27,7 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    Api,
+    Api, Reply,
     definitions::kind::{self, Key, Kind},
 };
 
@@ -69,7 +68,7 @@ impl Kind for v1::Access {
 
 #[quorus_macros::service]
 impl AccessService for Api {
-    async fn apply_access(&self, request: Request<v1::ApplyAccessRequest>) -> Result<Response<v1::ApplyAccessResponse>, Status> {
+    async fn apply_access(&self, request: Request<v1::ApplyAccessRequest>) -> Reply<v1::ApplyAccessResponse> {
         let v1::Access { metadata, spec, .. } = request.get_ref().access.clone().unwrap_or_default();
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.access, request.principal)).await?;
         let warnings = match spec.and_then(|spec| spec.issuer) {
@@ -79,13 +78,13 @@ impl AccessService for Api {
         Ok(Response::new(v1::ApplyAccessResponse { changed, revision, warnings }))
     }
 
-    async fn delete_access(&self, request: Request<v1::DeleteAccessRequest>) -> Result<Response<v1::DeleteAccessResponse>, Status> {
+    async fn delete_access(&self, request: Request<v1::DeleteAccessRequest>) -> Reply<v1::DeleteAccessResponse> {
         let (revision, _) =
             kind::delete::<v1::Access, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
         Ok(Response::new(v1::DeleteAccessResponse { revision }))
     }
 
-    async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Result<Response<v1::ListAccessResponse>, Status> {
+    async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let name = request.into_inner().name;
         let _permit = self.context.admission.read()?;
@@ -108,7 +107,7 @@ impl AccessService for Api {
         Ok(Response::new(v1::ListAccessResponse { access, left_out, ..answer }))
     }
 
-    async fn create_key(&self, request: Request<v1::CreateKeyRequest>) -> Result<Response<v1::CreateKeyResponse>, Status> {
+    async fn create_key(&self, request: Request<v1::CreateKeyRequest>) -> Reply<v1::CreateKeyResponse> {
         let request_context = RequestContext::of(&request);
         let v1::CreateKeyRequest { key, hash, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
@@ -141,7 +140,7 @@ impl AccessService for Api {
         Ok(Response::new(v1::CreateKeyResponse { key: Some(key) }))
     }
 
-    async fn list_keys(&self, request: Request<v1::ListKeysRequest>) -> Result<Response<v1::ListKeysResponse>, Status> {
+    async fn list_keys(&self, request: Request<v1::ListKeysRequest>) -> Reply<v1::ListKeysResponse> {
         let size_limit = SizeLimit::of(request.metadata())?;
         let _permit = self.context.admission.read()?;
         self.context.port.read_barrier().await?;
@@ -150,10 +149,7 @@ impl AccessService for Api {
         Ok(Response::new(v1::ListKeysResponse { keys, left_out }))
     }
 
-    async fn revoke_credential(
-        &self,
-        request: Request<v1::RevokeCredentialRequest>,
-    ) -> Result<Response<v1::RevokeCredentialResponse>, Status> {
+    async fn revoke_credential(&self, request: Request<v1::RevokeCredentialRequest>) -> Reply<v1::RevokeCredentialResponse> {
         let request_context = RequestContext::of(&request);
         let v1::RevokeCredentialRequest { credential, reason, principal } = request.into_inner();
         limits::check_reason(&reason)?;
@@ -184,7 +180,7 @@ impl AccessService for Api {
         Ok(Response::new(v1::RevokeCredentialResponse { changed, unknown }))
     }
 
-    async fn check_access(&self, request: Request<v1::CheckAccessRequest>) -> Result<Response<v1::CheckAccessResponse>, Status> {
+    async fn check_access(&self, request: Request<v1::CheckAccessRequest>) -> Reply<v1::CheckAccessResponse> {
         let v1::CheckAccessRequest { verb, mut namespace, who } = request.into_inner();
         if !self.context.access.is_secure() {
             let reason = "this cluster enforces no rules: everybody may do everything".to_owned();
@@ -209,7 +205,7 @@ impl AccessService for Api {
         Ok(Response::new(answer))
     }
 
-    async fn who_am_i(&self, _: Request<v1::WhoAmIRequest>) -> Result<Response<v1::WhoAmIResponse>, Status> {
+    async fn who_am_i(&self, _: Request<v1::WhoAmIRequest>) -> Reply<v1::WhoAmIResponse> {
         let serving = caller::serving(std::sync::Arc::clone).unwrap_or_default();
         let Caller { kind, credential, roles, .. } = &*serving.caller;
         let list = |roles: &std::collections::BTreeSet<String>| v1::RoleList { roles: roles.iter().cloned().collect() };
@@ -224,7 +220,7 @@ impl AccessService for Api {
         }))
     }
 
-    async fn get_access_matrix(&self, _: Request<v1::GetAccessMatrixRequest>) -> Result<Response<v1::GetAccessMatrixResponse>, Status> {
+    async fn get_access_matrix(&self, _: Request<v1::GetAccessMatrixRequest>) -> Reply<v1::GetAccessMatrixResponse> {
         let show = |(method, needs): (String, Needs)| {
             let (needs, roles) = match needs {
                 Needs::Nothing => ("anybody", Vec::new()),
@@ -237,7 +233,7 @@ impl AccessService for Api {
         Ok(Response::new(v1::GetAccessMatrixResponse { methods: quorus_node_access::methods().map(show).collect() }))
     }
 
-    async fn get_login(&self, _: Request<v1::GetLoginRequest>) -> Result<Response<v1::GetLoginResponse>, Status> {
+    async fn get_login(&self, _: Request<v1::GetLoginRequest>) -> Reply<v1::GetLoginResponse> {
         let book = self.context.system.access();
         let issuer = |(name, rules): (&String, &Entered<v1::Access>)| {
             let v1::TokenIssuer { url, client_id, scopes, client_secret, .. } = rules.entry.spec.as_ref()?.issuer.clone()?;

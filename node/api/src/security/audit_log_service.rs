@@ -18,7 +18,7 @@ use quorus_proto::{
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use crate::{Api, fan_out::ask_others};
+use crate::{Api, Reply, fan_out::ask_others};
 
 /// How many kept changes are read at a time.
 const CHANGES_READ: usize = 1_000;
@@ -34,10 +34,7 @@ fn client(channel: Channel) -> AuditLogServiceClient<Channel> {
 
 #[quorus_macros::service]
 impl AuditLogService for Api {
-    async fn list_audit_entries(
-        &self,
-        request: Request<v1::ListAuditEntriesRequest>,
-    ) -> Result<Response<v1::ListAuditEntriesResponse>, Status> {
+    async fn list_audit_entries(&self, request: Request<v1::ListAuditEntriesRequest>) -> Reply<v1::ListAuditEntriesResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let message = request.into_inner();
@@ -73,7 +70,7 @@ impl AuditLogService for Api {
         Ok(Response::new(v1::ListAuditEntriesResponse { entries, next_page_token, missing_nodes, newest_first }))
     }
 
-    async fn read_audit_lines(&self, request: Request<v1::ReadAuditLinesRequest>) -> Result<Response<v1::ReadAuditLinesResponse>, Status> {
+    async fn read_audit_lines(&self, request: Request<v1::ReadAuditLinesRequest>) -> Reply<v1::ReadAuditLinesResponse> {
         let request_context = RequestContext::of(&request);
         let bytes_max = request_context.size_limit()?.half().bytes();
         let message = request.into_inner();
@@ -103,10 +100,7 @@ impl AuditLogService for Api {
         Ok(Response::new(v1::ReadAuditLinesResponse { lines: lines.lines, first: lines.first, more: lines.more }))
     }
 
-    async fn list_audit_hashes(
-        &self,
-        request: Request<v1::ListAuditHashesRequest>,
-    ) -> Result<Response<v1::ListAuditHashesResponse>, Status> {
+    async fn list_audit_hashes(&self, request: Request<v1::ListAuditHashesRequest>) -> Reply<v1::ListAuditHashesResponse> {
         let limit = RequestContext::of(&request).size_limit()?.bytes() / HASH_BYTES;
         let v1::ListAuditHashesRequest { node_id, page_token } = request.into_inner();
         let _permit = self.context.admission.read()?;
@@ -127,7 +121,7 @@ impl AuditLogService for Api {
         Ok(Response::new(v1::ListAuditHashesResponse { hashes: hashes.collect(), next_page_token }))
     }
 
-    async fn get_audit_head(&self, _: Request<v1::GetAuditHeadRequest>) -> Result<Response<v1::GetAuditHeadResponse>, Status> {
+    async fn get_audit_head(&self, _: Request<v1::GetAuditHeadRequest>) -> Reply<v1::GetAuditHeadResponse> {
         let head =
             self.context.audit.head().map(|(number, hash)| v1::AuditHash { node_id: self.context.node_id, number, hash, noted_at: None });
         Ok(Response::new(v1::GetAuditHeadResponse { head }))

@@ -16,7 +16,7 @@ use quorus_proto::v1::{self, trust_service_server::TrustService};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Request, Response, Status};
 
-use crate::Api;
+use crate::{Api, Reply};
 
 /// How long a join token is valid if the request sets no time.
 const TOKEN_VALID_FOR: Duration = Duration::from_secs(3_600);
@@ -27,7 +27,7 @@ const TOKEN_USES_MAX: u32 = 99;
 
 #[quorus_macros::service]
 impl TrustService for Api {
-    async fn get_trust(&self, _: Request<v1::GetTrustRequest>) -> Result<Response<v1::GetTrustResponse>, Status> {
+    async fn get_trust(&self, _: Request<v1::GetTrustRequest>) -> Reply<v1::GetTrustResponse> {
         let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
         let nodes = cluster.nodes.keys().map(|node| {
             let certified = cluster.trust.certified.get(node);
@@ -50,7 +50,7 @@ impl TrustService for Api {
         }))
     }
 
-    async fn set_security(&self, request: Request<v1::SetSecurityRequest>) -> Result<Response<v1::SetSecurityResponse>, Status> {
+    async fn set_security(&self, request: Request<v1::SetSecurityRequest>) -> Reply<v1::SetSecurityResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
         let security = match request.into_inner().security() {
@@ -75,10 +75,7 @@ impl TrustService for Api {
         Ok(Response::new(v1::SetSecurityResponse { changed }))
     }
 
-    async fn create_join_token(
-        &self,
-        request: Request<v1::CreateJoinTokenRequest>,
-    ) -> Result<Response<v1::CreateJoinTokenResponse>, Status> {
+    async fn create_join_token(&self, request: Request<v1::CreateJoinTokenRequest>) -> Reply<v1::CreateJoinTokenResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
         // A node with a join token receives the issuer's key. So tokens are made only for requests from this
@@ -109,13 +106,13 @@ impl TrustService for Api {
         Ok(Response::new(v1::CreateJoinTokenResponse { token: token.text(), expires_at: Some(to_proto::time(expires)) }))
     }
 
-    async fn rotate_issuer(&self, request: Request<v1::RotateIssuerRequest>) -> Result<Response<v1::RotateIssuerResponse>, Status> {
+    async fn rotate_issuer(&self, request: Request<v1::RotateIssuerRequest>) -> Reply<v1::RotateIssuerResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
         self.rotate(&request_context, &request.into_inner()).await.map(Response::new)
     }
 
-    async fn drop_root(&self, request: Request<v1::DropRootRequest>) -> Result<Response<v1::DropRootResponse>, Status> {
+    async fn drop_root(&self, request: Request<v1::DropRootRequest>) -> Reply<v1::DropRootResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
         let cluster = self.latest().await?;

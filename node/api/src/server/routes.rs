@@ -4,21 +4,19 @@ use std::sync::Arc;
 
 use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_node_service::ServiceContext;
-use quorus_proto::v1::definition_service_server::DefinitionServiceServer;
-use quorus_proto::v1::file_service_server::FileServiceServer;
-use quorus_proto::v1::template_service_server::TemplateServiceServer;
 use quorus_proto::{
     peer::courier_service_server::CourierServiceServer,
     v1::{
         access_service_server::AccessServiceServer, audit_log_service_server::AuditLogServiceServer,
         audit_service_server::AuditServiceServer, backup_service_server::BackupServiceServer, cluster_service_server::ClusterServiceServer,
-        concurrency_service_server::ConcurrencyServiceServer, index_service_server::IndexServiceServer,
-        lifecycle_service_server::LifecycleServiceServer, limit_service_server::LimitServiceServer, log_service_server::LogServiceServer,
-        notifier_service_server::NotifierServiceServer, policy_service_server::PolicyServiceServer,
-        queue_service_server::QueueServiceServer, restore_service_server::RestoreServiceServer, run_service_server::RunServiceServer,
-        schedule_service_server::ScheduleServiceServer, secret_service_server::SecretServiceServer, slo_service_server::SloServiceServer,
-        trigger_service_server::TriggerServiceServer, trust_service_server::TrustServiceServer,
-        worker_admin_service_server::WorkerAdminServiceServer, workflow_service_server::WorkflowServiceServer,
+        concurrency_service_server::ConcurrencyServiceServer, definition_service_server::DefinitionServiceServer,
+        file_service_server::FileServiceServer, index_service_server::IndexServiceServer, lifecycle_service_server::LifecycleServiceServer,
+        limit_service_server::LimitServiceServer, log_service_server::LogServiceServer, notifier_service_server::NotifierServiceServer,
+        policy_service_server::PolicyServiceServer, queue_service_server::QueueServiceServer, restore_service_server::RestoreServiceServer,
+        run_service_server::RunServiceServer, schedule_service_server::ScheduleServiceServer, secret_service_server::SecretServiceServer,
+        slo_service_server::SloServiceServer, template_service_server::TemplateServiceServer, trigger_service_server::TriggerServiceServer,
+        trust_service_server::TrustServiceServer, worker_admin_service_server::WorkerAdminServiceServer,
+        workflow_service_server::WorkflowServiceServer,
     },
 };
 use tokio_util::sync::CancellationToken;

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use quorus_node_access::Permission;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{SecretBook, owner_of};
-use quorus_proto::v1::{SecretSource, secret_source::Source};
 use quorus_proto::{
     log::Principal,
-    v1::{TriggerAuth, secret_spec::Source as Ruled},
+    v1::{SecretSource, TriggerAuth, secret_source::Source, secret_spec::Source as Ruled},
 };
 use quorus_secrets::{FileError, read_file};
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_node_state::archive::OriginName;
-use quorus_node_state::archive::{Archive, ArchiveError, CopyName, GroupFiles, LogName, Mark, MarkRange, layout};
+use quorus_node_state::archive::{Archive, ArchiveError, CopyName, GroupFiles, LogName, Mark, MarkRange, OriginName, layout};
 use quorus_raft::{Group, History, Index};
 
 use super::{BackupError, lost_parts::PartCounts, marker::MARK_EVERY};

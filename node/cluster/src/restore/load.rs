@@ -9,9 +9,8 @@ use std::{
 use quorus_engine::{Principal, Timestamp};
 use quorus_node_base::{causes::with_causes, folder::identity::Identity};
 use quorus_node_request::definitions::timing::rfc3339;
-use quorus_node_state::archive::LogName;
 use quorus_node_state::{
-    archive::{Archive, CopyFile, CopyName, Mark, files::read_rows, layout::time_of},
+    archive::{Archive, CopyFile, CopyName, LogName, Mark, files::read_rows, layout::time_of},
     codec::CodecError,
     formats::Format,
     replica::{NoSink, ShardReplica},
@@ -19,9 +18,8 @@ use quorus_node_state::{
         ClusterInfo, NodeInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP, Switch, SystemReplica, SystemStore, withdrawals, write_restored,
     },
 };
-use quorus_raft::Index;
 use quorus_raft::{
-    GroupId, ShardId, StateMachine,
+    GroupId, Index, ShardId, StateMachine,
     disk::{Batch, Disk},
     load::Loader,
 };

@@ -8,13 +8,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorus_engine::RunInfo;
-use quorus_engine::{Event, EventKind, PlannedKind, Run, RunStatus, StepId, StepStatus, Timestamp};
+use quorus_engine::{Event, EventKind, PlannedKind, Run, RunInfo, RunStatus, StepId, StepStatus, Timestamp};
 use quorus_node_base::observe::names;
-use quorus_node_request::definitions::notifier::event_of;
-use quorus_node_request::{labels, wire::to_proto};
-use quorus_node_state::system::{Follower, SystemStore};
-use quorus_node_state::system::{ResourceBook, SloBook};
+use quorus_node_request::{definitions::notifier::event_of, labels, wire::to_proto};
+use quorus_node_state::system::{Follower, ResourceBook, SloBook, SystemStore};
 use quorus_proto::{
     log::{self, NoticeCause},
     v1::NotifierEvent,

@@ -1,8 +1,7 @@
 //! Rules for secrets: which task may use which secret, and where the worker finds it. The leader
 //! checks them each time it hands out a task, so they hold for workers of every version.
 
-use quorus_engine::HOST_OF_SECRET;
-use quorus_engine::{Failure, Plan, RunInfo, StepId, StepState, failure_type};
+use quorus_engine::{Failure, HOST_OF_SECRET, Plan, RunInfo, StepId, StepState, failure_type};
 use quorus_node_base::net::http_url::named_host;
 use quorus_node_state::{limits::hosts, system::SecretBook};
 use quorus_proto::v1::{SecretPlace, SecretSpec, secret_place::Place, secret_spec::Source};

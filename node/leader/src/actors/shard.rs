@@ -19,8 +19,7 @@ use std::{
 use quorus_engine::StepStatus;
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_cluster::{fitness::Fitness, liveness::Liveness};
-use quorus_node_request::admission::Admission;
-use quorus_node_request::routing::RunKey;
+use quorus_node_request::{admission::Admission, routing::RunKey};
 use quorus_node_state::{
     changes::Changes,
     limits::LimitRefs,

@@ -12,8 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use quorus_engine::Rejection;
-use quorus_engine::{Command, Outcome, Payload, Usage};
+use quorus_engine::{Command, Outcome, Payload, Rejection, Usage};
 use quorus_node_request::wire::{errors::reason, from_proto, journal};
 use quorus_proto::{
     peer::{self, LinkRequest, LinkResponse, link_request, link_response},

@@ -10,8 +10,7 @@ use quorus_engine::{RunUid, StepId};
 use quorus_node_state::{limits::LimitRefs, system::FlowState};
 use tokio::time::Instant;
 
-use super::may_serve;
-use super::{Dispatcher, SubQueue};
+use super::{Dispatcher, SubQueue, may_serve};
 
 /// The workers that serve the queue of a sub-queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,8 +7,7 @@
 //! of its sub-queue, and when a session gets a credit. No step looks at all tasks or at all
 //! sessions.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use quorus_engine::{Command, Rejection};
 use tokio::time::Instant;

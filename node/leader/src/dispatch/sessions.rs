@@ -15,8 +15,7 @@ use quorus_engine::WorkerId;
 use quorus_proto::peer::LinkResponse;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::knows;
-use super::{SubQueue, bound, fits};
+use super::{SubQueue, bound, fits, knows};
 use crate::mailboxes::{Credit, SessionKey};
 
 /// Sends a leader's messages to a gateway. The channel has no bound of its own: credits, held

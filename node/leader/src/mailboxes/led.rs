@@ -110,6 +110,14 @@ impl LedShard {
         now.here && now.term == self.term && self.group.may_lead(self.shard)
     }
 
+    /// Like [`Self::confirmed`], for a request.
+    ///
+    /// # Errors
+    /// Says that the shard has no leader, if this leadership has ended.
+    pub async fn confirm(&self) -> Result<(), tonic::Status> {
+        if self.confirmed().await { Ok(()) } else { Err(quorus_node_request::wire::errors::no_leader(self.shard)) }
+    }
+
     /// Returns true if this node still leads the shard, and a quorum has answered a message that it sent within this time.
     pub(crate) fn is_acked_within(&self, age: std::time::Duration) -> bool {
         self.group.quorum_acked_within(age) && self.group.may_lead(self.shard)

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::newer_extension;
-use quorus_engine::{Formula, FormulaTemplate};
+use quorus_engine::{Formula, FormulaTemplate, newer_extension};
 use quorus_language::Problem;
 use quorus_proto::v1::{
     AlertUnit, ConflictPolicy, EventFormat, EventRun, EventSignal, ReusePolicy, SecretSource, Template, Trigger, TriggerAuth, TriggerSpec,

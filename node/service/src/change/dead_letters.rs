@@ -45,9 +45,7 @@ pub async fn discard(context: &ServiceContext, led: &LedShard, message: &v1::Dis
     let permit = context.admission.change()?;
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);
-    if !led.confirmed().await {
-        return Err(errors::no_leader(led.shard));
-    }
+    led.confirm().await?;
     let uid = uid_of(&store, namespace, run_id, &message.run_uid)?;
     let step = StepId::from(message.step.as_str());
     let generation = item(context, &store, uid, &step)?.ok_or_else(|| not_a_dead_letter(run_id, &message.step))?;

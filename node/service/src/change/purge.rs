@@ -16,9 +16,7 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);
     // Only a node that still leads the shard can say that a run does not exist or has not ended.
-    if !led.confirmed().await {
-        return Err(errors::no_leader(led.shard));
-    }
+    led.confirm().await?;
     let uid = uid_of(&store, namespace, run_id, &message.run_uid)?;
     let run = store.removable(uid).map_err(|error| errors::internal(&error))?.ok_or_else(|| errors::run_not_found(namespace, run_id))?;
     if run.ended_at.is_none() {

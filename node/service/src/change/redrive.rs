@@ -39,9 +39,7 @@ pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::Red
     let permit = context.admission.change()?;
     let (namespace, run_id) = (&message.namespace, &message.run_id);
     let store = context.store(led.shard);
-    if !led.confirmed().await {
-        return Err(errors::no_leader(led.shard));
-    }
+    led.confirm().await?;
     let uid = uid_of(&store, namespace, run_id, &message.run_uid)?;
     let item = StepId::from(message.step.as_str());
     let Some(generation) = dead_letters::item(context, &store, uid, &item)? else {

@@ -241,9 +241,7 @@ async fn look_here(
     _: RunKey,
     message: peer::LookAtRunRequest,
 ) -> Result<peer::LookAtRunResponse, Status> {
-    if !led.confirmed().await {
-        return Err(errors::no_leader(led.shard));
-    }
+    led.confirm().await?;
     let (store, uid) = (context.store(led.shard), uid(&message.run_uid)?);
     let Some(head) = store.run_head(uid).map_err(|error| errors::internal(&error))? else { return Ok(peer::LookAtRunResponse::default()) };
     let child_need = child_need(context, &store, uid, &head, &message.child_step)?;
@@ -277,9 +275,7 @@ async fn note_redriven(
     status: RunStatus,
 ) -> Result<peer::ChildEndedResponse, Status> {
     // The item is read from this node's store below, which is up to date only on the leader.
-    if !led.confirmed().await {
-        return Err(errors::no_leader(led.shard));
-    }
+    led.confirm().await?;
     if status == RunStatus::Succeeded
         && let Some(generation) = dead_letters::item(context, &context.store(led.shard), parent, item)?
     {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorus_engine::{Millis, RunUid};
-use quorus_node_request::wire::limits;
-use quorus_node_request::wire::{RequestContext, errors, to_proto};
+use quorus_node_request::wire::{RequestContext, errors, limits, to_proto};
 use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;
 use quorus_raft::{Group, GroupId, ReadError};

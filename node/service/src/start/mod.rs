@@ -16,8 +16,7 @@ pub(crate) mod workflows;
 mod key_seed;
 mod request;
 
-use quorus_engine::PolicyPoint;
-use quorus_engine::{Payload, RunInfo, RunUid};
+use quorus_engine::{Payload, PolicyPoint, RunInfo, RunUid};
 use std::sync::atomic::Ordering;
 
 use quorus_node_leader::mailboxes::{Ask, LedShard, StartAsk, StartedSlot};
@@ -202,9 +201,7 @@ async fn started_before(context: &ServiceContext, led: &LedShard, start: &StartR
     if !matches!(refusal.code(), Code::NotFound | Code::InvalidArgument) {
         return Err(refusal);
     }
-    if !led.confirmed().await {
-        return Err(errors::no_leader(led.shard));
-    }
+    led.confirm().await?;
     existing(context, led.shard, start, earlier_try(context, led.shard, start)?.ok_or(refusal)?)
 }
 

@@ -89,9 +89,7 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
     if check_payload(context, led.shard, request).await.is_err() {
         // The check has read this node's replicas of the shard and of group 0. Both must be up to
         // date before the request is refused.
-        if !led.confirmed().await {
-            return Err(errors::no_leader(led.shard));
-        }
+        led.confirm().await?;
         context.port.read_barrier().await?;
         check_payload(context, led.shard, request).await?;
     }

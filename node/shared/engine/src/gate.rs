@@ -9,8 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Number, Value};
 
-use crate::expr::GateCondition;
-use crate::{Failure, failure_type};
+use crate::{Failure, expr::GateCondition, failure_type};
 
 /// Number of failed measurements in a row after which the attempt fails.
 const ERRORS_MAX: u32 = 5;

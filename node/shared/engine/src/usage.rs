@@ -4,8 +4,7 @@
 //! An attempt always reports its total usage so far. So a repeated report changes nothing, and a
 //! lost one is made up for by the next.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use chrono::{DateTime, Datelike, NaiveDate};
 pub use quorus_rules::is_unit;

@@ -10,8 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 
-use jiff_core::Timestamp as Instant;
-use jiff_core::tz::tzif::TimeZone;
+use jiff_core::{Timestamp as Instant, tz::tzif::TimeZone};
 
 use crate::Timestamp;
 

@@ -3,8 +3,7 @@
 //!
 //! This can't be complete: a program may change a secret in ways that nobody recognises.
 
-use std::fmt;
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, collections::BTreeSet, fmt};
 
 use base64::Engine as _;
 use data_encoding::HEXLOWER;

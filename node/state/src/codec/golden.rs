@@ -5,7 +5,7 @@
 //! changed: add a new field or a new kind instead. To add the bytes of new values, run the tests
 //! once with `QUORUS_GOLDEN=write`, and review the files like code.
 
-use super::{StepValues, ValueAt};
+use super::{StepValues, ValueAt, *};
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use bytes::Bytes;
@@ -21,8 +21,6 @@ use quorus_engine::{
     Timestamp, Token, WorkerId,
 };
 use quorus_node_request::wire::history_event;
-
-use super::*;
 
 /// Compares `bytes` with `golden/<name>.hex`. If `QUORUS_GOLDEN` is set and there is no such file
 /// yet, writes it first.

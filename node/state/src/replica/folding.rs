@@ -3,10 +3,9 @@
 //! Shards are independent of each other. So only the order within a shard matters, and a replica can leave out the parts
 //! of shards that it does not have.
 
-use quorus_engine::RunUid;
+use quorus_engine::{RunUid, Timestamp};
 use std::sync::Arc;
 
-use quorus_engine::Timestamp;
 use quorus_proto::log;
 use quorus_raft::{
     ApplyError, GroupId, Index, Term,

@@ -10,17 +10,16 @@ use quorus_proto::log::Origin;
 use quorus_raft::{ApplyError, Entry, Index, NodeId, StateMachine, disk::Batch};
 
 use super::{
-    AddressVerdict, ClusterInfo, HoldChange, MembersChange, Switch, SystemAnswer, SystemCommand, SystemStore, TrustChange, WorkflowApplied,
-    WorkflowVersion, access, audit,
+    AddressVerdict, ClusterInfo, Commit, HoldChange, MembersChange, Switch, SystemAnswer, SystemCommand, SystemStore, TrustChange,
+    WorkflowApplied, WorkflowVersion, access, audit,
     audit::Change,
     backup, cluster,
     cluster::{encoding, members::Changed},
-    flow, objectives,
+    commit, flow, objectives,
     overlay::{Gaps, Overlay},
     replicas_wanted, resource, revision, schedule, secret, trigger, workflow,
     workflow::WorkflowName,
 };
-use super::{Commit, commit};
 use crate::{formats::Format, store::StoreError};
 
 /// Applies the commands of group 0.

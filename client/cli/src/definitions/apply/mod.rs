@@ -24,8 +24,7 @@ use quorus_sdk::{
     v1::{self, apply_workflow_request::Definition},
 };
 
-use super::templates;
-use super::{definition::Resource, set, source};
+use super::{definition::Resource, set, source, templates};
 use crate::{
     base::{Failure, Globals, client},
     output::term,

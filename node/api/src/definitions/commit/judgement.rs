@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_language::Library;
 use quorus_language::{
-    DEFAULT_NAMESPACE, Problem,
+    DEFAULT_NAMESPACE, Library, Problem,
     applying::{Definition, SET_LABEL, pruning::ALL_NAMESPACES},
     scale::{self, OR_RAISE},
 };

@@ -37,17 +37,14 @@ use quorus_raft::Group;
 use tonic::{Code, Request, Response, Status};
 
 use self::judgement::{Judgement, Purpose};
-use crate::services::Api;
+use crate::{Reply, services::Api};
 
 /// How often a commit is judged while other changes of its namespaces come first. Then the client has to ask again.
 const JUDGEMENTS_MAX: usize = 10;
 
 #[quorus_macros::service]
 impl DefinitionService for Api {
-    async fn apply_definitions(
-        &self,
-        request: Request<v1::ApplyDefinitionsRequest>,
-    ) -> Result<Response<v1::ApplyDefinitionsResponse>, Status> {
+    async fn apply_definitions(&self, request: Request<v1::ApplyDefinitionsRequest>) -> Reply<v1::ApplyDefinitionsResponse> {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.change()?;
@@ -60,10 +57,7 @@ impl DefinitionService for Api {
         LeaderCall::new(&self.context, &request_context, &message).with_permit().of_group(&group, here, there).await
     }
 
-    async fn plan_definitions(
-        &self,
-        request: Request<v1::PlanDefinitionsRequest>,
-    ) -> Result<Response<v1::PlanDefinitionsResponse>, Status> {
+    async fn plan_definitions(&self, request: Request<v1::PlanDefinitionsRequest>) -> Reply<v1::PlanDefinitionsResponse> {
         let request_context = RequestContext::of(&request);
         let caller = request.extensions().get::<Arc<Caller>>().cloned();
         let v1::PlanDefinitionsRequest { commit, principal, deletions_only } = request.into_inner();

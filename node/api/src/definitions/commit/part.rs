@@ -25,10 +25,9 @@ use quorus_proto::{
 };
 use tonic::Status;
 
-use crate::definitions::template_service;
 use crate::definitions::{
     kind::{self, Key, Kind},
-    schedule_service, trigger_service,
+    schedule_service, template_service, trigger_service,
     workflow_service::{self, DefinitionSource},
 };
 

@@ -4,7 +4,7 @@
 mod whole_run;
 
 use quorus_engine::{KindName, Suspension};
-use quorus_node_leader::dispatch::with_journal;
+use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue, with_journal};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -12,7 +12,6 @@ use std::{
 
 use futures::FutureExt as _;
 use quorus_engine::{BuiltIn, Plan, PlannedKind, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus, Timestamp};
-use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
 use quorus_node_request::{
     caller::Serving,
     wire::{SizeLimit, errors, limits::short_reason, to_proto},

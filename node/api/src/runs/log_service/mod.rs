@@ -15,7 +15,7 @@ use quorus_raft::GroupStatus;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::captions;
-use crate::{Api, fan_out::ask_others};
+use crate::{Api, Reply, fan_out::ask_others};
 
 /// Size of the lines in one answer, in bytes.
 const LINES_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -28,7 +28,7 @@ fn client(channel: Channel) -> LogServiceClient<Channel> {
 
 #[quorus_macros::service]
 impl LogService for Api {
-    async fn get_run_logs(&self, request: Request<v1::GetRunLogsRequest>) -> Result<Response<v1::GetRunLogsResponse>, Status> {
+    async fn get_run_logs(&self, request: Request<v1::GetRunLogsRequest>) -> Reply<v1::GetRunLogsResponse> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let message = request.into_inner();

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorus_language::Library;
 use quorus_language::applying::{Definition, Kind};
-use quorus_language::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step, scale};
+use quorus_language::{DEFAULT_NAMESPACE, Diagnostic, Library, Problem, TEXT_BYTES_MAX, applying, planned_step, scale};
 use quorus_proto::v1;
 use quorus_secrets::secret_problems;
 

@@ -1,7 +1,6 @@
 //! Finds out what applying a text would change, and applies it.
 
-use quorus_language::applying::SET_LABEL;
-use quorus_language::applying::{Applied, Definition, Stored};
+use quorus_language::applying::{Applied, Definition, SET_LABEL, Stored};
 use quorus_node_request::wire::errors;
 use quorus_node_request::wire::errors::{reason::POLICY_DENIED, reason_of};
 use quorus_proto::v1;

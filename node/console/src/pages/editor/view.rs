@@ -2,8 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_engine::RoleName;
-use quorus_language::Diagnostic;
-use quorus_language::applying::Definition;
+use quorus_language::{Diagnostic, applying::Definition};
 use quorus_proto::REASON_CHARS_MAX;
 use quorus_text::plural;
 

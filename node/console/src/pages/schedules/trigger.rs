@@ -5,12 +5,11 @@ use quorus_proto::v1::{self, Metadata, TriggerState};
 use quorus_text as text;
 
 use super::{starts_as, state};
-use crate::parts::{Tone, badge};
 use crate::{
     offer::{Offer, Offers, chosen, in_namespace},
     pages::across,
     params::Params,
-    parts::{pages, pairs, plain, switched, table, when},
+    parts::{Tone, badge, pages, pairs, plain, switched, table, when},
 };
 
 fn metadata(state: &TriggerState) -> Metadata {

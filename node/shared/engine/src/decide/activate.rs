@@ -3,10 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{Decider, End, permanent, task::schedule::GenerationStart};
-use crate::Millis;
 use crate::{
-    EvaluationError, EventKind, Failure, Payload, Phase, PlannedFail, PlannedKind, PlannedTask, PlannedTemplate, PlannedWait, RunOn,
-    SkipCause, StepStatus, Timestamp,
+    EvaluationError, EventKind, Failure, Millis, Payload, Phase, PlannedFail, PlannedKind, PlannedTask, PlannedTemplate, PlannedWait,
+    RunOn, SkipCause, StepStatus, Timestamp,
     expr::{format_timestamp, parse_millis, parse_timestamp},
     failure_type,
     run::{Instance, States, Verdict, verdict},

@@ -2,8 +2,7 @@
 //! without a retry and without doubt, since no attempt started.
 
 use super::{Decider, reserved};
-use crate::run::States;
-use crate::{Failure, Rejection, StepId, StepStatus, failure_type};
+use crate::{Failure, Rejection, StepId, StepStatus, failure_type, run::States};
 
 pub(super) fn limit_exceeded(decider: &mut Decider<'_, '_, '_>, step: &StepId, limit: &str) -> Result<(), Rejection> {
     decider.alive()?;

@@ -1,7 +1,6 @@
 //! Reviews the run itself after something in it changed: decides its next phase, and how it ends.
 
-use super::Decider;
-use super::activate::output;
+use super::{Decider, activate::output};
 use crate::run::{Instance, States};
 use crate::{AttentionCause, EventKind, Failure, OnFailure, Payload, Phase, RunOn, RunStatus, StepId};
 

@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use super::activate::bounded_input;
-use super::{Decider, permanent};
+use super::{Decider, activate::bounded_input, permanent};
 use crate::run::{Instance, States};
 use crate::{EventKind, Failure, Payload, PlannedForEach, PlannedKind, Timestamp, failure_type};
 

@@ -1,11 +1,9 @@
 //! Starts ready steps and reviews changed scopes until nothing more follows. This is a loop, not a
 //! recursion, because a chain of up to 10,000 steps may end in one decision.
 
-use super::Decider;
-use super::reserved;
+use super::{Decider, reserved};
 use crate::run::{EntryKey, Instance, entry_at};
-use crate::{EventKind, RunStatus};
-use crate::{Failure, Payload, failure_type};
+use crate::{EventKind, Failure, Payload, RunStatus, failure_type};
 
 /// Estimated size at which a decision stops starting steps, and leaves the rest of a fan-out to the
 /// next decision. It limits the size of a log record and the time that a run actor is busy,

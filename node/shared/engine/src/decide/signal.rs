@@ -1,7 +1,6 @@
 //! Signals: stored in order until a step takes them. Each signal is taken at most once.
 
-use std::ops::Bound;
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 use serde_json::{Value, json};
 

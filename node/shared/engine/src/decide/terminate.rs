@@ -1,8 +1,7 @@
 //! Terminate: ends the run at once and undoes nothing. Executing attempts lose their leases without
 //! notice, and each leaves its step in doubt.
 
-use super::stop::goes_on_by_itself;
-use super::{Decider, End};
+use super::{Decider, End, stop::goes_on_by_itself};
 use crate::run::{Instance, States, entry_at};
 use crate::{EventKind, Outcome, Principal, Rejection, RunStatus, StepStatus};
 

@@ -1,8 +1,7 @@
 //! The constants of a workflow. An expression keeps those that it reads, so it can be evaluated and compared without its
 //! plan.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 

@@ -10,15 +10,14 @@ use serde_json::Value;
 
 use super::check::{Binding, Checker, Flaw, StepReference, Steps};
 use super::convert::{Unrepresentable, measured_to_cel, to_cel, to_json};
-use super::cost;
 use super::duration::to_chrono;
 use super::encrypted::{ENCRYPTED_MARKER, mentions};
 use super::env::{ENV, MEASURED, is_without_result};
 use super::error::{EvaluationError, NOT_IN_DRY_RUN, describe};
-use super::incomplete;
 use super::meter::{self, Meter};
 use super::path::Root;
 use super::reading::Reading;
+use super::{cost, incomplete};
 use crate::{Payload, SECRET_MARKER, Timestamp};
 
 /// Maximum length of an expression's source.

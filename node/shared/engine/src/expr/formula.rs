@@ -1,8 +1,7 @@
 //! Expressions over documents that the caller provides, without a run: conditions of gates, values
 //! in HTTP responses, mappings of events.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 

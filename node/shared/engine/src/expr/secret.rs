@@ -4,8 +4,7 @@
 //! Invariant: rendered values contain a marker in place of the secret, and only the definition can
 //! put a marker there.
 
-use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use super::template::until_closed;
 use crate::{Payload, SECRET_MARKER};

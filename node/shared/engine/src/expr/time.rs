@@ -6,8 +6,7 @@ use cel::common::types::{CelDuration, CelInt, CelNull, CelString, CelTimestamp};
 use cel::common::value::CowVal;
 use chrono::{DateTime, Datelike, FixedOffset, TimeDelta, Timelike};
 
-use super::duration::parse_duration;
-use super::env::ENV;
+use super::{duration::parse_duration, env::ENV};
 use crate::{Timestamp, Zone};
 
 /// Returns a part of a time or a duration. The arguments are the value, the name of a time zone or

@@ -10,8 +10,7 @@ use super::reads::{self, Reader};
 use super::task::RetryPolicy;
 use super::types::{PlannedConcurrency, PlannedNeed, PlannedTemplate, Role};
 use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_approvals, check_constants, check_fields, check_names, recursion};
-use crate::expr::Root;
-use crate::expr::{Expression, Reading, SELF_FIELDS, SecretReferences};
+use crate::expr::{Expression, Reading, Root, SELF_FIELDS, SecretReferences};
 use crate::{Definition, ErrorMatch, Expect, Kind, Millis, RunOn, StepId};
 
 /// Time limit of a guard, and of the attempts of a gate whose `timeout` is computed. It must exceed that of any step.

@@ -3,8 +3,7 @@
 //! A step that is skipped by its `if` lets the steps after it run. That is right for "ask only in production", and wrong
 //! for "ask, and then act, only if the disk is full". So the author has to say which is meant.
 
-use super::flatten::Flat;
-use super::{PlannedKind, Problem};
+use super::{PlannedKind, Problem, flatten::Flat};
 use crate::{Kind, RunOn};
 
 /// Checks the step with this index, which has this kind.

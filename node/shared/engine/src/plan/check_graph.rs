@@ -1,8 +1,7 @@
 //! Analyses the dependencies of steps: cycles, levels, and which step precedes which. Uses loops
 //! instead of recursion, because a chain may have 10,000 steps.
 
-use super::Problem;
-use super::flatten::Flat;
+use super::{Problem, flatten::Flat};
 
 /// Maximum number of cycles that are reported. More of them usually come from one mistake that was
 /// copied.

@@ -5,17 +5,14 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::Problem;
-use super::braces;
 use super::check_names::HINTED_MAX;
 use super::flatten::Flat;
-use super::outputs;
 use super::reads::{Read, Reader};
+use super::{Problem, braces, outputs};
 use crate::expr::{
     Constants, Expression, Flaw, Found, Located, ParseCache, Reading, Root, SecretReferences, StepReference, Steps, Template, shared,
 };
-use crate::{Definition, Kind};
-use crate::{TEMPLATE_SEPARATOR, newer_extension};
+use crate::{Definition, Kind, TEMPLATE_SEPARATOR, newer_extension};
 
 /// Finds steps by id for the expression compiler. Offers ids for hints only a limited number of
 /// times.

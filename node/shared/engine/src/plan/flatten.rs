@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::types::Role;
-use super::{Problem, RetryPolicy};
+use super::{Problem, RetryPolicy, types::Role};
 use crate::{CompensationDefinition, Definition, GuardDefinition, Kind, RetryDefinition, StepDefinition};
 
 /// Maximum number of steps. Each node that executes runs of a plan keeps it in memory.

@@ -1,10 +1,7 @@
 //! Checks which steps an expression may read. A step must have ended before it is read, or the
 //! value would depend on timing.
 
-use super::Problem;
-use super::check_graph::Ancestors;
-use super::flatten::Flat;
-use super::types::Role;
+use super::{Problem, check_graph::Ancestors, flatten::Flat, types::Role};
 use crate::expr::StepReference;
 
 /// Who reads a step, and when.

@@ -3,8 +3,7 @@
 //! A variable is built once for a subject, when the first condition reads it. It has only the members that some policy
 //! reads.
 
-use std::cell::OnceCell;
-use std::sync::Arc;
+use std::{cell::OnceCell, sync::Arc};
 
 use serde_json::{Map, Value, json};
 

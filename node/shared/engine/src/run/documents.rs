@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serde_json::{Value, json};
 
-use crate::expr::format_timestamp;
-use crate::{Payload, RunHead, RunInfo, RunStatus, SkipCause, StepId, StepState, StepStatus, Timestamp};
+use crate::{Payload, RunHead, RunInfo, RunStatus, SkipCause, StepId, StepState, StepStatus, Timestamp, expr::format_timestamp};
 
 /// A parsed JSON document, or the reason why it can't be parsed.
 pub(crate) type Document = Result<Arc<Value>, String>;

@@ -1,8 +1,6 @@
 //! An ordered map that can be a layer of changes over another map.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::{cmp::Ordering, collections::BTreeMap, ops::Bound};
 
 /// An ordered map. With `below` it is a layer that holds only the differences from that map.
 #[derive(Debug)]

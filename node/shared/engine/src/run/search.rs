@@ -1,12 +1,10 @@
 //! Computes the values that a run is found by.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 
-use super::documents::Document;
-use super::{Draft, View};
+use super::{Draft, View, documents::Document};
 use crate::expr::{Root, Scope};
 use crate::payload::REDACTED;
 use crate::plan::SearchValue;

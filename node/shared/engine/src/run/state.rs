@@ -1,9 +1,6 @@
 //! [`Run`]: the stored state of a run, plus the index that is derived from it.
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-
-use std::sync::Arc;
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 
 use super::documents::Documents;
 use super::draft::NextState;

@@ -5,8 +5,7 @@
 //! escaped. Its reader gets the same text as if the value had been written there, and no line of a
 //! value can end the document.
 
-use super::reader::Reader;
-use super::{Piece, Unit};
+use super::{Piece, Unit, reader::Reader};
 
 /// A here-document whose text starts after the current line.
 #[derive(Debug)]

@@ -4,8 +4,7 @@
 //! that is not JSON, a duration out of range, an unknown enum value. The planner finds all others.
 
 use prost::Message as _;
-use quorus_engine::OnStepFailure;
-use quorus_engine::{Budget, BudgetPer, ConcurrencyDefinition, Definition, ExpectDefinition, OnConflict, OnFailure};
+use quorus_engine::{Budget, BudgetPer, ConcurrencyDefinition, Definition, ExpectDefinition, OnConflict, OnFailure, OnStepFailure};
 use quorus_proto::v1::{self, Workflow};
 
 use crate::templates::{

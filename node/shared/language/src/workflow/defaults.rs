@@ -7,8 +7,7 @@ use quorus_proto::v1::{
 };
 use serde_json::Value;
 
-use crate::templates::origins::Origins;
-use crate::workflow::engine::Problem;
+use crate::{templates::origins::Origins, workflow::engine::Problem};
 
 /// Maximum size of the defaults, counted once for each step and compensation that gets them.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -7,15 +7,13 @@ use quorus_proto::v1::Workflow;
 
 use crate::{
     Library, Problem, Related,
+    diagnostics::{diagnostic::Diagnostic, finding::Source},
+    document::parse::parse,
+    reader::read::{PLACED_MAX, Read, read, read_all},
     templates::{
         expand::UNKNOWN_TEMPLATE,
         origins::{Traced, Within},
     },
-};
-use crate::{
-    diagnostics::{diagnostic::Diagnostic, finding::Source},
-    document::parse::parse,
-    reader::read::{PLACED_MAX, Read, read, read_all},
     workflow::{check::check_traced, engine::Plan, size::Age},
 };
 

@@ -1,12 +1,11 @@
 //! Heartbeats: which leases and checkpoints are in each, and what the answers mean.
 
-use super::Stored;
+use super::{HEARTBEAT_BYTES_MAX, Leases, SentHeartbeat, Stored, send};
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quorus_proto::v1::{CheckpointRefused, Heartbeat, HeartbeatAck, TaskProgress, work_request::Message};
 
-use super::{HEARTBEAT_BYTES_MAX, Leases, SentHeartbeat, send};
 use crate::{Action, Moment, StopReason};
 
 impl Leases {

@@ -10,8 +10,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorus_engine::Timestamp;
-use quorus_engine::{RunStatus, RunUid, StepId, StepState, StepStatus};
+use quorus_engine::{RunStatus, RunUid, StepId, StepState, StepStatus, Timestamp};
 use quorus_raft::GroupId;
 
 use crate::store::{

@@ -5,12 +5,11 @@ use prost::Message as _;
 use quorus_engine::Timestamp;
 use quorus_proto::log::{self, node_address_updated::Verdict, system_answer::Answer, system_record::Command};
 
-use crate::system::Commit;
 use crate::{
     codec::{CodecError, decode, decode_named, digest_from_proto, encode_named, principal_from_proto, principal_to_proto},
     formats::Format,
     system::{
-        AddressVerdict, SystemAnswer, SystemCommand, WorkflowApplied,
+        AddressVerdict, Commit, SystemAnswer, SystemCommand, WorkflowApplied,
         backup::hold,
         cluster::{
             encoding::{cluster_from_proto, cluster_to_proto},

@@ -7,8 +7,7 @@ use quorus_engine::{Principal, Timestamp};
 use quorus_proto::log;
 use quorus_raft::{Index, NodeId};
 
-use super::Commit;
-use super::{ClusterInfo, FlowAnswer, FlowCommand, HoldChange, MembersChange, TrustChange, audit::Change};
+use super::{ClusterInfo, Commit, FlowAnswer, FlowCommand, HoldChange, MembersChange, TrustChange, audit::Change};
 use crate::{archive::Mark, codec::CodecError, formats::Format};
 
 /// A command for group 0.

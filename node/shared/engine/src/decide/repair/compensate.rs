@@ -1,8 +1,7 @@
 //! Compensate: undoes the work of a run that is held for attention or has ended. Both people and a
 //! parent run can ask for it.
 
-use super::super::Decider;
-use super::Justification;
+use super::{super::Decider, Justification};
 use crate::{AttentionCause, EventKind, Phase, Rejection, Repair, RunStatus, StepId};
 
 pub(in super::super) fn compensate(

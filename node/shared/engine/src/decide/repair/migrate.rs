@@ -1,17 +1,14 @@
 //! Migrate: continues a run with another version of its workflow. All steps that were started must
 //! be the same in both versions.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::super::Decider;
-use super::Justification;
-use crate::PlannedTemplate;
-use crate::expr::Template;
-use crate::run::{Instance, States, ancestors, steps_total};
+use super::{super::Decider, Justification};
 use crate::{
-    Accept, EventKind, Plan, PlannedKind, PlannedStep, PolicySubject, PolicyViolation, Rejection, Repair, Role, Run, SkipCause, StepId,
-    StepStatus,
+    Accept, EventKind, Plan, PlannedKind, PlannedStep, PlannedTemplate, PolicySubject, PolicyViolation, Rejection, Repair, Role, Run,
+    SkipCause, StepId, StepStatus,
+    expr::Template,
+    run::{Instance, States, ancestors, steps_total},
 };
 
 /// Maximum number of differences that a rejection lists.

@@ -11,8 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::Decider;
-use super::super::end::has_acted;
+use super::super::{Decider, end::has_acted};
 use crate::run::{Instance, ScopeId, States, Verdict, downstream, in_scope};
 use crate::{EventKind, Phase, PlannedKind, RunStatus, SkipCause, StepId, StepState, StepStatus, Timestamp};
 

@@ -6,8 +6,7 @@
 //!
 //! A task that is withheld after a restore is only executed. Nothing is undone for it.
 
-use super::super::Decider;
-use super::Justification;
+use super::{super::Decider, Justification};
 use crate::run::{Instance, States, downstream, entry_at};
 use crate::{Phase, PlannedKind, Rejection, Repair, Role, StepId};
 

@@ -1,8 +1,7 @@
 //! Retry: continues a run from the steps that failed. If the run undid its work, the undone steps
 //! run again, too. [`super::reopen`] has the rules.
 
-use super::super::Decider;
-use super::Justification;
+use super::{super::Decider, Justification};
 use crate::{AttentionCause, Rejection, Repair, RunStatus};
 
 pub(in super::super) fn retry(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, raise_budget: f64) -> Result<(), Rejection> {

@@ -14,8 +14,7 @@ use chrono::{DateTime, Datelike, FixedOffset, Months, NaiveDateTime, NaiveTime, 
 
 use super::time_text::{self, Stated};
 use super::{Outcome, argument, text};
-use crate::Timestamp;
-use crate::expr::time::offset;
+use crate::{Timestamp, expr::time::offset};
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -6,8 +6,7 @@
 use cel::common::types::{CelInt, CelList};
 use cel::common::value::CowVal;
 
-use super::values::range_of;
-use super::{argument, diff, text};
+use super::{argument, diff, text, values::range_of};
 use crate::expr::cost::{BYTES_PER_ROUND, PATTERN_ROUNDS, VALUE_BYTES};
 use crate::expr::meter::bytes_of;
 

@@ -21,8 +21,7 @@ use super::expression::{Expression, Scope};
 use super::formula::NoSteps;
 use super::path::{Root, Segment};
 use super::reading::Reading;
-use crate::Timestamp;
-use crate::plan::Problem;
+use crate::{Timestamp, plan::Problem};
 
 /// Number of results that a condition remembers.
 const REMEMBERED_MAX: usize = 16;

@@ -6,8 +6,7 @@ use crate::expr::{Reading, Template};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
 use crate::plan::reads::Reader;
 use crate::plan::types::{PlannedExpression, PlannedForEach, PlannedGroup, PlannedRepeat, PlannedTemplate, Tolerance};
-use crate::{ForEachDefinition, GroupDefinition, RepeatDefinition};
-use crate::{PlannedParameters, expr::Root};
+use crate::{ForEachDefinition, GroupDefinition, PlannedParameters, RepeatDefinition, expr::Root};
 
 const PARALLEL: u32 = 10;
 const PARALLEL_MAX: u32 = 1_000;

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::HttpDefinition;
 use crate::expr::{Syntax, Template};
 use crate::plan::Problem;
 use crate::plan::check_names::no_expression;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
-use crate::{AuthDefinition, SECRET_MARKER};
+use crate::{AuthDefinition, HttpDefinition, SECRET_MARKER};
 
 /// Maximum size of a response body. A larger one might not fit into an output, together with the
 /// headers and escapes.

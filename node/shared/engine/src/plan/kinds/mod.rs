@@ -18,8 +18,7 @@ use super::expressions::{Compiler, ExpressionPosition};
 use super::task::{PlannedPool, PlannedTask, RetryPolicy};
 use super::types::PlannedKind;
 use super::{BUILTIN_QUEUE, BuiltIn};
-use crate::expr::Template;
-use crate::{Kind, Millis};
+use crate::{Kind, Millis, expr::Template};
 
 /// Default time limit of an attempt by a worker.
 const TASK_ATTEMPT: Millis = Millis(60 * 60 * 1_000);

@@ -2,8 +2,7 @@
 
 use super::{AttemptFields, PRIORITY, SCHEDULE, TASK_ATTEMPT};
 use crate::plan::check_fields::zero;
-use crate::plan::check_names::name;
-use crate::plan::check_names::{no_expression, word};
+use crate::plan::check_names::{name, no_expression, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
 use crate::plan::task::{COMMAND_TASK, CONTAINER_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
 use crate::{Millis, TaskDefinition};

@@ -1,10 +1,9 @@
 //! Converts the kinds of steps.
 
-use quorus_engine::AuthDefinition;
 use quorus_engine::{
-    ApprovalDefinition, ChildDefinition, EmitDefinition, FailDefinition, ForEachDefinition, GateDefinition, GroupDefinition,
-    GuardDefinition, HttpDefinition, Kind, MetricQuery, OnItemFailure, OnParentClose, PoolDefinition, RepeatDefinition, SignalDefinition,
-    SignalTarget, SinkDefinition, TaskDefinition, Wait,
+    ApprovalDefinition, AuthDefinition, ChildDefinition, EmitDefinition, FailDefinition, ForEachDefinition, GateDefinition,
+    GroupDefinition, GuardDefinition, HttpDefinition, Kind, MetricQuery, OnItemFailure, OnParentClose, PoolDefinition, RepeatDefinition,
+    SignalDefinition, SignalTarget, SinkDefinition, TaskDefinition, Wait,
 };
 use quorus_proto::v1::{self, compensation, gate_step, metric_query, step, wait_step};
 
