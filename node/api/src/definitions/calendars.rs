@@ -17,10 +17,6 @@ use crate::{Api, Reply};
 impl Kind for v1::Calendar {
     const SINCE: Format = Format::V3;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::calendar_problems(self))
     }

@@ -37,13 +37,28 @@ impl Key {
     }
 }
 
+/// A message with the field `metadata`.
+pub(crate) trait HasMetadata {
+    fn metadata(&mut self) -> &mut v1::Metadata;
+}
+
+macro_rules! has_metadata {
+    ($($message:ident),*) => {
+        $(impl HasMetadata for v1::$message {
+            fn metadata(&mut self) -> &mut v1::Metadata {
+                self.metadata.get_or_insert_default()
+            }
+        })*
+    };
+}
+
+has_metadata!(Access, Calendar, Limit, Maintenance, Notifier, Policy, Secret, Slo, StepTemplate);
+
 /// What differs between the kinds.
 #[tonic::async_trait]
-pub(crate) trait Kind: prost::Message + prost::Name + Sized {
+pub(crate) trait Kind: HasMetadata + prost::Message + prost::Name + Sized {
     /// The format that has brought the kind.
     const SINCE: Format;
-
-    fn metadata(&mut self) -> &mut v1::Metadata;
 
     /// Refuses a definition that has mistakes, or that needs a newer format.
     async fn check(&self, context: &ServiceContext) -> Result<(), Status>;

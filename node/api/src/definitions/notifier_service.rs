@@ -21,10 +21,6 @@ const TESTED_AT_ONCE: usize = 32;
 impl Kind for v1::Notifier {
     const SINCE: Format = Format::V3;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::notifier_problems(self))?;
         let condition = self.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_language::NOTIFIER_ROOTS).ok());

@@ -23,10 +23,6 @@ use crate::{Api, Reply};
 impl Kind for v1::Policy {
     const SINCE: Format = Format::V4;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         policies::check(context, self).await
     }

@@ -23,10 +23,6 @@ use crate::{Api, Reply};
 impl Kind for v1::Secret {
     const SINCE: Format = Format::V1;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         let mut problems = secret_problems(self);
         if context.system.is_secure() && self.spec.as_ref().is_none_or(|spec| spec.namespaces.is_empty()) {

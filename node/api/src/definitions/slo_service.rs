@@ -30,10 +30,6 @@ use crate::{Api, Reply};
 impl Kind for v1::Slo {
     const SINCE: Format = Format::V3;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::slo_problems(self))
     }
@@ -51,10 +47,6 @@ impl Kind for v1::Slo {
 #[tonic::async_trait]
 impl Kind for v1::Maintenance {
     const SINCE: Format = Format::V3;
-
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
 
     async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         maintenance::compile(self).map(drop).map_err(|problems| refused(&problems))

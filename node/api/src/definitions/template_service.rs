@@ -31,7 +31,7 @@ use quorus_proto::{
 use quorus_text::plural;
 use tonic::{Code, Request, Response, Status};
 
-use super::kind::{self, Key, Kind};
+use super::kind::{self, HasMetadata, Key, Kind};
 use crate::{Api, Reply};
 
 /// How many workflows a warning names.
@@ -40,10 +40,6 @@ const NAMED_MAX: usize = 5;
 #[tonic::async_trait]
 impl Kind for StepTemplate {
     const SINCE: Format = Format::V5;
-
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
 
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         let library = Library::default().partial();

@@ -16,9 +16,7 @@ impl ConcurrencyService for Api {
         let size_limit = SizeLimit::of(request.metadata())?;
         let v1::ListConcurrencyRequest { mut namespace, workflow, page_size, page_token } = request.into_inner();
         let _permit = self.context.admission.read()?;
-        if namespace.is_empty() {
-            namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-        }
+        limits::fill_namespace(&mut namespace);
         // A token has the last key. For a caller who may not see keys, it has their number.
         let skipped = page_token.parse::<u32>().unwrap_or(0) as usize;
         let after = match page_token.split_once('\n') {

@@ -33,10 +33,6 @@ use crate::{
 impl Kind for v1::Limit {
     const SINCE: Format = Format::V1;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::limit_problems(self))?;
         let limit = stored(self.clone())?;

@@ -63,9 +63,7 @@ pub(crate) async fn list(
     mut message: v1::ListApprovalsRequest,
 ) -> Result<v1::ListApprovalsResponse, Status> {
     let size_limit = request_context.size_limit()?;
-    if message.namespace.is_empty() {
-        message.namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-    }
+    limits::fill_namespace(&mut message.namespace);
     let namespace = message.namespace.clone();
     let mut page = gather(context, request_context, message).await?;
     if size_limit.page(&mut page.approvals, |approval| run_name(&namespace, &approval.run_id, &approval.run_uid))

@@ -43,10 +43,6 @@ const WORKER: &str = "worker";
 impl Kind for v1::Access {
     const SINCE: Format = Format::V3;
 
-    fn metadata(&mut self) -> &mut v1::Metadata {
-        self.metadata.get_or_insert_default()
-    }
-
     async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         let issuer = self.spec.as_ref().and_then(|spec| spec.issuer.as_ref());
         kind::refuse(quorus_language::access_problems(self).into_iter().chain(issuer.into_iter().flat_map(issuer_problems)).collect())?;
@@ -186,9 +182,7 @@ impl AccessService for Api {
             let reason = "this cluster enforces no rules: everybody may do everything".to_owned();
             return Ok(Response::new(v1::CheckAccessResponse { allowed: true, reason }));
         }
-        if namespace.is_empty() {
-            namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-        }
+        limits::fill_namespace(&mut namespace);
         let own = caller::serving(|serving| serving.caller.clone()).unwrap_or_default();
         let asked = if who.is_empty() || who == own.who() {
             own

@@ -73,19 +73,22 @@ pub fn check_payload(field: &str, payload: Option<&Payload>) -> Result<(), Statu
         .map_err(|fault| errors::invalid(vec![(field.to_owned(), fault.to_string())]))
 }
 
-/// Fills in the default namespace if none is given, and checks it.
-pub fn check_namespace(namespace: &mut String) -> Result<(), Status> {
+/// Fills in the default namespace if none is given.
+pub fn fill_namespace(namespace: &mut String) {
     if namespace.is_empty() {
         *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
     }
+}
+
+/// Fills in the default namespace if none is given, and checks it.
+pub fn check_namespace(namespace: &mut String) -> Result<(), Status> {
+    fill_namespace(namespace);
     if is_name(namespace) { Ok(()) } else { Err(errors::invalid(vec![("namespace".to_owned(), NAME_RULE.to_owned())])) }
 }
 
 /// Fills in the default namespace, and checks the names.
 pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status> {
-    if namespace.is_empty() {
-        *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-    }
+    fill_namespace(namespace);
     let mut violations = Vec::new();
     for (field, text) in [("namespace", namespace.as_str()), ("run_id", run_id)] {
         if !is_name(text) {

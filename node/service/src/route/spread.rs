@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorus_engine::Timestamp;
 use quorus_node_request::{
     routing,
-    wire::{RequestContext, errors, from_proto},
+    wire::{RequestContext, errors, from_proto, limits},
 };
 use quorus_node_state::{
     query,
@@ -78,9 +78,7 @@ impl Spread {
 
 /// Parses the text of a filter. Without a namespace, it applies to the default one. It searches only what the caller may see.
 pub fn filter(namespace: &mut String, text: &str, now: Timestamp) -> Result<RunFilter, Status> {
-    if namespace.is_empty() {
-        *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-    }
+    limits::fill_namespace(namespace);
     let filter = query::parse(namespace, text, now).map_err(|error| errors::invalid(vec![("filter".into(), error.to_string())]))?;
     if !quorus_node_request::wire::to_proto::hides_data() {
         return Ok(filter);

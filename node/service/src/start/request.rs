@@ -53,9 +53,7 @@ impl StartRun {
     /// Fills in what the caller left out, and checks the request. After this, the request is the
     /// same on every node and in every repetition.
     pub(crate) fn complete(&mut self, request_context: &RequestContext) -> Result<(), Status> {
-        if self.namespace.is_empty() {
-            self.namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-        }
+        limits::fill_namespace(&mut self.namespace);
         if self.request_id.is_empty() {
             self.request_id = uuid::Uuid::new_v4().to_string();
         }

@@ -114,9 +114,7 @@ pub fn refused(problems: &[quorus_language::Problem]) -> Status {
 
 /// Fills in the default namespace if none is given, and checks namespace and name.
 pub fn named(namespace: &mut String, name: &str) -> Result<(), Status> {
-    if namespace.is_empty() {
-        *namespace = quorus_language::DEFAULT_NAMESPACE.to_owned();
-    }
+    limits::fill_namespace(namespace);
     let mut violations = Vec::new();
     if !limits::is_name(namespace) {
         violations.push(("namespace".to_owned(), limits::NAME_RULE.to_owned()));

@@ -15,11 +15,11 @@ use super::{
     principal_from_proto, principal_to_proto, run_status_from_proto, run_status_to_proto, status::by_number,
 };
 
-pub(super) fn uid_to_proto(uid: RunUid) -> Bytes {
+pub(crate) fn uid_to_proto(uid: RunUid) -> Bytes {
     Bytes::copy_from_slice(&uid.to_bytes())
 }
 
-pub(super) fn uid_from_proto(bytes: &[u8]) -> Result<RunUid, CodecError> {
+pub(crate) fn uid_from_proto(bytes: &[u8]) -> Result<RunUid, CodecError> {
     RunUid::from_bytes(bytes).ok_or(CodecError::Length { what: "run uid", expected: 16, actual: bytes.len() })
 }
 

@@ -26,7 +26,7 @@ use quorus_proto::{
 use tonic::Status;
 
 use crate::definitions::{
-    kind::{self, Key, Kind},
+    kind::{self, HasMetadata, Key, Kind},
     schedule_service, template_service, trigger_service,
     workflow_service::{self, DefinitionSource},
 };

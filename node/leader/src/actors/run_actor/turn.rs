@@ -46,6 +46,7 @@ impl Turn {
 }
 
 /// Events that the turn decided for one run.
+#[derive(Default)]
 pub(super) struct Batch {
     pub(super) uid: RunUid,
     pub(super) expected_seq: u64,
@@ -73,21 +74,7 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(uid: RunUid, expected_seq: u64, replaces: Option<RunUid>) -> Self {
-        Self {
-            uid,
-            expected_seq,
-            replaces,
-            history_bytes: None,
-            events: Vec::new(),
-            encoded: Vec::new(),
-            values: Vec::new(),
-            requests: BTreeMap::new(),
-            usage: Vec::new(),
-            notices: Vec::new(),
-            first_end: None,
-            fails_change: false,
-            traced: Vec::new(),
-        }
+        Self { uid, expected_seq, replaces, ..Self::default() }
     }
 
     /// Encodes events as the active format allows. Returns how many bytes that adds to the record.

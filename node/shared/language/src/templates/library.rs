@@ -8,9 +8,7 @@ use quorus_proto::v1::{Metadata, Step, StepTemplate, TemplateSpec, UseStep, Work
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    TEMPLATE_KIND, each_step,
-    expand::UNKNOWN_TEMPLATE,
-    fixed,
+    TEMPLATE_KIND, each_step, fixed,
     shipped::{self, SHIPPED_NAMESPACE},
 };
 use crate::{
@@ -153,7 +151,10 @@ impl Library {
             value.and_then(|value| fixed::parameter(value.as_str()?)).is_some()
         };
         let repeats = if self.warns_of_repeats { crate::workflow::repeats::warnings(&user) } else { Vec::new() };
-        for traced in check_traced(&user, Age::New, true).1.into_iter().chain(repeats) {
+        for mut traced in check_traced(&user, Age::New, true).1.into_iter().chain(repeats) {
+            if traced.unknown.is_some() {
+                traced.problem.warning = self.is_partial && traced.may_be_elsewhere();
+            }
             let problem = traced.problem;
             match problem.path.strip_prefix(&own).filter(|rest| rest.starts_with('.')).map(|rest| format!("spec{rest}")) {
                 path if matches!(problem.code, "too-large" | "too-many-steps") => {
@@ -169,11 +170,6 @@ impl Library {
                 None => {}
             }
         }
-        let may_be_elsewhere = |problem: &Problem| self.is_partial && !problem.message.contains(&format!("`{SHIPPED_NAMESPACE}/"));
-        problems
-            .iter_mut()
-            .filter(|problem| problem.code == UNKNOWN_TEMPLATE)
-            .for_each(|problem| problem.warning = may_be_elsewhere(problem));
         problems
     }
 
@@ -196,8 +192,8 @@ impl Library {
     }
 
     /// The name with which a use was probably meant to name one of these templates.
-    pub(crate) fn meant(&self, workflow: &Workflow, message: &str) -> Option<&str> {
-        let (own, written) = (qualified(self.namespace_of(workflow.metadata.as_ref()), ""), message.split('`').nth(1)?);
+    pub(crate) fn meant(&self, workflow: &Workflow, written: &str) -> Option<&str> {
+        let own = qualified(self.namespace_of(workflow.metadata.as_ref()), "");
         schema::closest(written, self.templates.keys().map(|name| name.strip_prefix(&own).unwrap_or(name)))
     }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::{Problem, TEMPLATE_SEPARATOR};
 
-use super::expand::Use;
-use crate::{SourceMap, workflow::check::covers};
+use super::expand::{UNKNOWN_TEMPLATE, Use};
+use crate::{SHIPPED_NAMESPACE, SourceMap, workflow::check::covers};
 
 /// Where the parts of an expanded workflow come from.
 #[derive(Debug, Default)]
@@ -22,6 +22,8 @@ pub(crate) struct Traced {
     pub(crate) problem: Problem,
     /// Set if that place is in a template.
     pub(crate) within: Option<Within>,
+    /// The name of the template, if the problem is that there is none.
+    pub(crate) unknown: Option<String>,
 }
 
 /// The template that has a problem, and the step of the workflow that leads to it.
@@ -34,6 +36,11 @@ pub(crate) struct Within {
 }
 
 impl Traced {
+    /// True if an unknown template has a name that a cluster may have: none has its own in the shipped namespace.
+    pub(crate) fn may_be_elsewhere(&self) -> bool {
+        self.unknown.as_ref().is_some_and(|name| name.split_once('/').is_none_or(|(namespace, _)| namespace != SHIPPED_NAMESPACE))
+    }
+
     /// The problem for those who have no text to point at.
     pub(crate) fn told(self) -> Problem {
         let Some(Within { template, step: (_, id) }) = self.within else { return self.problem };
@@ -51,11 +58,13 @@ impl Origins {
             if inherited.is_some() && matches!(problem.code, "useless-timeout" | "no-effect") {
                 return None;
             }
+            let step = problem.path.strip_suffix(".use.name").filter(|_| problem.code == UNKNOWN_TEMPLATE);
+            let unknown = step.and_then(|step| self.uses.get(step)).map(|found| found.template.clone());
             let is_copy = inherited.is_some();
             problem.path = inherited.unwrap_or(problem.path);
             let within = self.in_template(&mut problem);
             let key = (problem.path.clone(), problem.code, problem.offset, within.as_ref().map(|_| problem.message.clone()));
-            (!(is_copy || within.is_some()) || seen.insert(key)).then_some(Traced { problem, within })
+            (!(is_copy || within.is_some()) || seen.insert(key)).then_some(Traced { problem, within, unknown })
         };
         problems.into_iter().filter_map(traced).collect()
     }

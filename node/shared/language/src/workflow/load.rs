@@ -10,10 +10,7 @@ use crate::{
     diagnostics::{diagnostic::Diagnostic, finding::Source},
     document::parse::parse,
     reader::read::{PLACED_MAX, Read, read, read_all},
-    templates::{
-        expand::UNKNOWN_TEMPLATE,
-        origins::{Traced, Within},
-    },
+    templates::origins::{Traced, Within},
     workflow::{check::check_traced, engine::Plan, size::Age},
 };
 
@@ -65,13 +62,14 @@ pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded,
     let Some(mut workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
     library.complete(&mut workflow);
     let (plan, mut problems, origins, definition) = check_traced(&workflow, Age::New, library.is_partial);
-    problems.extend(origins.overruled(&read.source_map).into_iter().map(|problem| Traced { problem, within: None }));
-    for Traced { problem, .. } in problems.iter_mut().filter(|traced| traced.problem.code == UNKNOWN_TEMPLATE) {
-        let meant = library.meant(&workflow, &problem.message).map(|name| format!("did you mean `{name}`?").into());
-        problem.hint = meant.or(problem.hint.take());
-        // No cluster has a template of this namespace. And a name that is nearly that of a template here is a mistake.
-        problem.warning &=
-            !problem.hint.as_ref().is_some_and(|hint| hint.starts_with("did you mean")) && !problem.message.contains("`quorus/");
+    problems.extend(origins.overruled(&read.source_map).into_iter().map(|problem| Traced { problem, within: None, unknown: None }));
+    for traced in &mut problems {
+        let Some(name) = &traced.unknown else { continue };
+        let (meant, may_be_elsewhere) = (library.meant(&workflow, name), traced.may_be_elsewhere());
+        let problem = &mut traced.problem;
+        problem.hint = meant.map(|name| format!("did you mean `{name}`?").into()).or(problem.hint.take());
+        // A name that is nearly that of a template here is a mistake.
+        problem.warning &= may_be_elsewhere && !problem.hint.as_ref().is_some_and(|hint| hint.starts_with("did you mean"));
         if problem.warning {
             problem.message = format!("{} here, so its use is not checked", problem.message);
             problem.hint = Some("the cluster may have it, and checks the use when the workflow is applied".into());
@@ -94,7 +92,7 @@ pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded,
 }
 
 /// Shows a problem of a template at its use, with its line in the template. `None` for other problems.
-fn in_template(read: &Read, (workflow, library): (&Workflow, &Library), Traced { problem, within }: &Traced) -> Option<Diagnostic> {
+fn in_template(read: &Read, (workflow, library): (&Workflow, &Library), Traced { problem, within, .. }: &Traced) -> Option<Diagnostic> {
     let Within { template, step: (path, _) } = within.as_ref()?;
     let written = format!("spec.templates.{template}");
     let found = if read.source_map.key(&written).is_some() {

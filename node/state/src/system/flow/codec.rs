@@ -1,12 +1,11 @@
 //! Converts the commands, answers and stored claims of flow control to log messages, and back.
 
-use bytes::Bytes;
 use quorus_engine::{RunUid, Timestamp};
 use quorus_proto::log::{self, acquire_slot::OnConflict, flow_answer::Answer, flow_command::Command};
 
 use super::{FlowAnswer, FlowCommand, SlotAnswer, SlotConflict, SlotKey, SlotRun, SlotStatus, buckets, slots::Claim};
 use crate::{
-    codec::{self, CodecError},
+    codec::{self, CodecError, uid_from_proto, uid_to_proto},
     limits::{LimitSpec, Meter},
 };
 
@@ -20,7 +19,7 @@ pub(crate) fn command_to_proto(command: &FlowCommand) -> log::FlowCommand {
             key: key.key.clone(),
             limit: *limit,
             version: *version,
-            run_uid: uid_bytes(run.uid),
+            run_uid: uid_to_proto(run.uid),
             run_id: run.run_id.clone(),
             shard: run.shard,
             claim: run.claim,
@@ -28,7 +27,7 @@ pub(crate) fn command_to_proto(command: &FlowCommand) -> log::FlowCommand {
             begins_ms: begins.map(|started| started.0),
             change: *change,
         }),
-        FlowCommand::ReleaseSlot { uid, claim } => Command::ReleaseSlot(log::ReleaseSlot { run_uid: uid_bytes(*uid), claim: *claim }),
+        FlowCommand::ReleaseSlot { uid, claim } => Command::ReleaseSlot(log::ReleaseSlot { run_uid: uid_to_proto(*uid), claim: *claim }),
         FlowCommand::PutLimit { limit, principal } => {
             Command::PutLimit(log::PutLimit { limit: Some(limit.encode()), principal: by(principal) })
         }
@@ -85,7 +84,7 @@ pub(crate) fn command_from_proto(proto: log::FlowCommand) -> Result<FlowCommand,
             begins: acquire.begins_ms.map(Timestamp),
             change: acquire.change,
             run: SlotRun {
-                uid: uid(&acquire.run_uid)?,
+                uid: uid_from_proto(&acquire.run_uid)?,
                 run_id: acquire.run_id,
                 shard: acquire.shard,
                 claim: acquire.claim,
@@ -93,7 +92,7 @@ pub(crate) fn command_from_proto(proto: log::FlowCommand) -> Result<FlowCommand,
             },
             key: SlotKey { namespace: acquire.namespace, workflow: acquire.workflow, key: acquire.key },
         },
-        Command::ReleaseSlot(release) => FlowCommand::ReleaseSlot { uid: uid(&release.run_uid)?, claim: release.claim },
+        Command::ReleaseSlot(release) => FlowCommand::ReleaseSlot { uid: uid_from_proto(&release.run_uid)?, claim: release.claim },
         Command::PutLimit(put) => FlowCommand::PutLimit {
             limit: LimitSpec::decode(put.limit.ok_or(CodecError::Missing { what: "command PutLimit", field: "limit" })?)?,
             principal: who(put.principal),
@@ -130,7 +129,7 @@ pub(crate) fn answer_to_proto(answer: &FlowAnswer) -> log::FlowAnswer {
                 .replaces
                 .iter()
                 .map(|run| log::SlotRun {
-                    run_uid: uid_bytes(run.uid),
+                    run_uid: uid_to_proto(run.uid),
                     run_id: run.run_id.clone(),
                     shard: run.shard,
                     claim: run.claim,
@@ -155,7 +154,7 @@ pub(crate) fn answer_from_proto(proto: log::FlowAnswer) -> Result<FlowAnswer, Co
                 .into_iter()
                 .map(|run| {
                     let since = Timestamp(run.since_ms);
-                    Ok(SlotRun { uid: uid(&run.run_uid)?, run_id: run.run_id, shard: run.shard, claim: run.claim, since })
+                    Ok(SlotRun { uid: uid_from_proto(&run.run_uid)?, run_id: run.run_id, shard: run.shard, claim: run.claim, since })
                 })
                 .collect::<Result<_, CodecError>>()?,
         }),
@@ -229,12 +228,4 @@ fn status_from_proto(value: i32) -> Result<SlotStatus, CodecError> {
         Ok(log::SlotStatus::Parked) => SlotStatus::Parked,
         Ok(log::SlotStatus::Unspecified) | Err(_) => return Err(CodecError::UnknownValue { what: "slot status", value }),
     })
-}
-
-fn uid(bytes: &[u8]) -> Result<RunUid, CodecError> {
-    RunUid::from_bytes(bytes).ok_or(CodecError::Length { what: "run uid", expected: 16, actual: bytes.len() })
-}
-
-fn uid_bytes(uid: RunUid) -> Bytes {
-    Bytes::copy_from_slice(&uid.to_bytes())
 }
