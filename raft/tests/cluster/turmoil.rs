@@ -170,10 +170,10 @@ async fn propose_while_leading(node: NodeId, group: Group, events: Events, acked
 /// be there when the read barrier returns.
 async fn read_all_the_time(node: NodeId, group: Group, disk: Arc<MemoryDisk>, events: Events, acked: Acked) {
     loop {
-        let before = acked.lock().unwrap().clone();
+        let before = acked.lock().unwrap().len();
         if let Ok(index) = group.read_barrier().await {
-            let stored = records(disk.as_ref() as &dyn Disk, GROUP);
-            let missing = before.iter().find(|record| !stored.contains(record));
+            let stored: BTreeSet<String> = records(disk.as_ref() as &dyn Disk, GROUP).into_iter().collect();
+            let missing = acked.lock().unwrap()[..before].iter().find(|record| !stored.contains(record.as_str())).cloned();
             assert_eq!(missing, None, "node {node} read at {index} and missed what was acknowledged before");
             events.note(&format!("node {node} read at {index}"));
         }
@@ -342,14 +342,15 @@ fn the_same_seed_gives_the_same_run() {
         // libtest prints how long the test took, which differs between runs.
         said.lines().filter(|line| !line.starts_with("test result")).map(|line| format!("{line}\n")).collect::<String>()
     };
-    for seed in [7, 8] {
+    let [one, other] = [7, 8].map(|seed| {
         let (first, second) = (run(seed), run(seed));
         assert!(first.lines().count() > 100, "{first}");
         let differs = first.lines().zip(second.lines()).find(|(first, second)| first != second);
         assert_eq!(differs, None);
         assert_eq!(first, second);
-    }
-    assert_ne!(run(7), run(8), "another seed gives another run");
+        first
+    });
+    assert_ne!(one, other, "another seed gives another run");
 }
 
 /// The machine of a killed process refuses connections, so the others need not wait for the end of

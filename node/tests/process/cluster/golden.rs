@@ -186,11 +186,20 @@ async fn until_ended_as(cluster: &Cluster, expected: &str) {
     let client = cluster.client();
     let began = Instant::now();
     loop {
-        let now = ends(&client).await;
-        if now == expected {
-            return;
+        // The schedule starts its second run only after the first one has ended.
+        for run in listed_runs(&client, "status=open label.quorus.schedule=one-by-one").await {
+            let go = v1::SignalRunRequest { run_id: run.run_id, name: "go".into(), signal_id: "go".into(), ..Default::default() };
+            client.signal_run(go).await.ok();
         }
-        assert!(began.elapsed() < LONG, "the runs ended otherwise:\n{}", explain(cluster, expected, &now));
+        // To read all runs is costly, and none is expected to be running.
+        let is_running = listed_runs(&client, "status=open").await.iter().any(|run| run.status() == v1::RunStatus::Running);
+        if !is_running || began.elapsed() >= LONG {
+            let now = ends(&client).await;
+            if now == expected {
+                return;
+            }
+            assert!(began.elapsed() < LONG, "the runs ended otherwise:\n{}", explain(cluster, expected, &now));
+        }
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
@@ -311,16 +320,15 @@ fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Lets the runs of the schedule `one-by-one` end. Returns a line for each run and each firing.
+async fn listed_runs(client: &Client, filter: &str) -> Vec<v1::Run> {
+    let request = v1::ListRunsRequest { filter: filter.into(), page_size: 1000, ..Default::default() };
+    eventually("the runs are listed", || async { client.list_runs(request.clone()).await.ok() }).await.runs
+}
+
+/// A line for each run and each firing.
 async fn ends(client: &Client) -> String {
-    let list = |filter: &str| client.list_runs(v1::ListRunsRequest { filter: filter.into(), page_size: 1000, ..Default::default() });
-    // The schedule starts its second run only after the first one has ended.
-    for run in eventually("open runs are listed", || async { list("status=open label.quorus.schedule=one-by-one").await.ok() }).await.runs {
-        let go = v1::SignalRunRequest { run_id: run.run_id, name: "go".into(), signal_id: "go".into(), ..Default::default() };
-        client.signal_run(go).await.ok();
-    }
     let mut lines = Vec::new();
-    for run in eventually("all runs are listed", || async { list("").await.ok() }).await.runs {
+    for run in listed_runs(client, "").await {
         let run = client.get_run(v1::GetRunRequest { run_id: run.run_id, ..Default::default() }).await.unwrap();
         let whole = quorus_language::render::value(&run);
         let result = if whole["output"].is_null() { &whole["failure"]["type"] } else { &whole["output"] };

@@ -293,8 +293,9 @@ async fn a_secret_is_used_and_is_nowhere() {
     all.push(("history, run and metrics".into(), said.into_bytes()));
     assert!(all.iter().any(|(path, _)| path.ends_with("node-1.log")) && all.len() > 10);
     for (path, bytes) in all {
+        let text = String::from_utf8_lossy(&bytes);
         for secret in [TOKEN, PASSWORD] {
-            assert!(!bytes.windows(secret.len()).any(|window| window == secret.as_bytes()), "{secret} is in {}", path.display());
+            assert!(!text.contains(secret), "{secret} is in {}", path.display());
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -34,7 +35,8 @@ fn execute(shell: &str, with: &Value, folder: &Path) -> (String, bool) {
 
 /// `sh`, and bash if it is installed, because the two parse some texts differently.
 fn shells() -> impl Iterator<Item = &'static str> {
-    ["sh", "bash"].into_iter().filter(|shell| *shell == "sh" || Command::new(shell).arg("-c").arg(":").output().is_ok())
+    static HAS_BASH: LazyLock<bool> = LazyLock::new(|| Command::new("bash").arg("-c").arg(":").output().is_ok());
+    ["sh", "bash"].into_iter().filter(|shell| *shell == "sh" || *HAS_BASH)
 }
 
 /// A command that uses the value at every kind of position and writes it with a mark. The command
