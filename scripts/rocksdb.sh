@@ -19,9 +19,19 @@ files_per_unit=43
 optimised=(-O2 -DQUORUS_REVISION=2)
 level=("${optimised[@]}")
 counts=
+unused='^$'
 case ${1:-} in
 # With -Og, GCC refuses to inline what xxHash demands.
-debug) level=(-Og -DXXH_NO_INLINE_HINTS=1) ;;
+debug)
+    level=(-Og -DXXH_NO_INLINE_HINTS=1)
+    # Quorus calls nothing in these sources, and the linker drops their callers. If that changes, it names the missing symbol.
+    if [[ $OSTYPE == linux* ]]; then
+        unused='^(tools/|test_util/transaction|db/(experimental|repair)|table/sst_file_dumper|utilities/('
+        unused+='agg_merge|backup|blob_db|cache_dump|cassandra|checkpoint|copy_engine|env_mirror|fault_injection|option_change'
+        unused+='|persistent_cache|simulator_cache|transactions/(lock|optimistic|pessimistic|transaction|write)))'
+        level+=("-DQUORUS_UNUSED=$(cksum <<<"$unused" | cut -d ' ' -f 1)")
+    fi
+    ;;
 count) counts=$2 level+=(-fprofile-generate -dumpdir "$2/") ;;
 # Threads lose some counts of each other. Code without counts is optimised as usual. Other counts give another folder.
 use) counts=$2 level+=(-fprofile-use -fprofile-correction -fprofile-partial-training -dumpdir "$2/" "-DCOUNTS=$(cat "$2"/*.gcda | cksum | cut -d ' ' -f 1)") ;;
@@ -89,6 +99,7 @@ while read -r file; do
     if [[ $file == util/build_version.cc ]]; then continue; fi
     if ((count % files_per_unit == 0)); then unit=$((unit + 1)); fi
     count=$((count + 1))
+    if [[ $file =~ $unused ]]; then continue; fi
     echo "#include \"$crate/rocksdb/$file\"" >>"$work/unit-$(printf %02d $unit).cc"
 done <"$crate/rocksdb_lib_sources.txt"
 cp "$crate/build_version.cc" "$work/version.cc"
