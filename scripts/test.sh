@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests of the workspace, with nextest if it can be had, else with cargo test. Then runs four
-# more suites side by side, and installs what they need: python, typescript, go and conformance.
+# Runs four suites side by side, and installs what they need: python, typescript, go and conformance. Then runs the tests
+# of the workspace, with nextest if it can be had, else with cargo test.
 #
 #   scripts/test.sh [--quick] [NAME...]
 #
@@ -41,6 +41,8 @@ done
 scripts/setup.sh --tests
 
 notes=()
+failed_logs=
+status=0
 refused=
 skip() { # skip WHAT NEED REMEDY
     notes+=("test: $1 skipped without $2; to run them: $3")
@@ -83,11 +85,11 @@ for pair in python:python typescript:node go:go conformance:python; do
     done
 done
 
-# They run after the tests of the workspace: those use all cores, and some count on a leader that stays.
-run_suites() {
+# The suites often wait, so the command runs meanwhile. The tests of the workspace can't: some count on a leader that stays.
+run_suites() { # run_suites [COMMAND...]
     local suite name logs index failed=0 pids=()
     ((${#suites[@]})) || return 0
-    scripts/cargo build --workspace --locked --bins || return
+    scripts/cargo build --workspace --locked --bin quorusd --bin quorus --bin quorus-chaos || return
     for suite in "${usable[@]}"; do
         "scripts/$suite.sh" install || return
     done
@@ -102,11 +104,13 @@ run_suites() {
         ) >"$logs/$index" 2>&1 &
         pids[index]=$!
     done
+    "$@" || failed=1
     for index in "${!pids[@]}"; do
         name=passed
         wait "${pids[index]}" || name=FAILED failed=1
         cat "$logs/$index"
-        echo "test: ${suites[index]} $name"
+        notes+=("test: ${suites[index]} $name")
+        [[ $name == passed ]] || failed_logs+=$(<"$logs/$index")$'\n'
     done
     rm -r "$logs"
     return "$failed"
@@ -115,9 +119,9 @@ run_suites() {
 if (($# && ${#selected[@]} == 0)); then
     [[ -z $refused ]] || exit 1
     ((${#suites[@]} == 0)) || print_notes
-    run_suites
+    run_suites || status=$?
     print_notes
-    exit
+    exit "$status"
 fi
 
 # Prints a line "NEED TEST" for each need of each test. Fails if a test is ignored without a need.
@@ -149,7 +153,7 @@ done
 [[ -z $refused ]] || exit 1
 print_notes
 
-status=0
+run_suites nice -n 19 scripts/cargo test --workspace --locked --no-run ${targets[@]+"${targets[@]}"} || status=$?
 if nextest=$(scripts/nextest.sh); then
     export PATH=$PATH:$nextest
     export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((3 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
@@ -162,6 +166,6 @@ else
     notes+=("test: these tests ran without nextest, which is much faster; to get it: cargo install cargo-nextest --locked")
     scripts/cargo test --workspace --locked ${targets[@]+"${targets[@]}"} --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
-run_suites || status=$?
+printf '%s' "$failed_logs"
 print_notes
 exit "$status"
