@@ -75,3 +75,6 @@ pub use removed::RemovedRuns;
 pub use request::{CHANGE_MARK, REQUEST_KEPT, Request, RequestDigest, id_of_change};
 pub use shard::{LoadedRun, ShardStore, digest};
 pub use step::ItemPage;
+
+/// The id of group 0.
+pub const SYSTEM_GROUP: quorus_raft::GroupId = 0;

@@ -102,7 +102,5 @@ pub use trigger::{Follower, TriggerBook, TriggerPage};
 pub use trust::{Certified, RootInfo, TokenInfo, TrustChange, TrustInfo};
 pub use workflow::{VersionPage, WorkflowPage, WorkflowVersion};
 
+pub use crate::store::SYSTEM_GROUP;
 use crate::store::overlay;
-
-/// The id of group 0.
-pub const SYSTEM_GROUP: quorus_raft::GroupId = 0;

@@ -16,7 +16,7 @@ use super::{
     key::{Family, KeyReader, KeyWriter},
     reader::Reader,
 };
-use crate::{codec, system::SYSTEM_GROUP};
+use crate::{codec, store::SYSTEM_GROUP};
 
 pub fn key(group: GroupId, digest: &[u8; 32]) -> Bytes {
     KeyWriter::new(group, Family::Definition, 32).last(digest).finish()
