@@ -35,7 +35,22 @@ fn main() -> Result<(), Box<dyn Error>> {
         prost.boxed(format!(".quorus.{field}"));
     }
     tonic_prost_build::configure().compile_fds_with_config(compiler.file_descriptor_set(), prost)?;
+    for name in ["quorus.v1.rs", "quorus.peer.v1.rs"] {
+        let path = descriptors.with_file_name(name);
+        fs::write(&path, share_unary_calls(&fs::read_to_string(&path)?))?;
+    }
     Ok(())
+}
+
+/// Makes unary calls use `src/unary.rs`. If tonic generates other text, the result does not compile, or that module is dead code.
+fn share_unary_calls(code: &str) -> String {
+    let calls = code.split_inclusive("let codec = ").map(|call| match call.contains(".unary(") {
+        true => call.replace("tonic_prost::ProstCodec::default()", "crate::unary::Codec"),
+        false => call.to_owned(),
+    });
+    let of_client = "crate::unary::decoded(self.inner.unary(req.map(crate::unary::outgoing), path, codec).await?)";
+    let code = calls.collect::<String>().replace("self.inner.unary(req, path, codec).await", of_client);
+    code.replace("grpc.unary(method, req)", "grpc.unary(crate::unary::method(method), req)")
 }
 
 fn collect(dir: &PathBuf, files: &mut Vec<PathBuf>) -> Result<(), Box<dyn Error>> {

@@ -9,6 +9,8 @@
 // Generated code documents itself by the comments of the .proto files, and tonic's part of it has none.
 #![allow(clippy::doc_lazy_continuation, clippy::large_enum_variant, unreachable_pub)]
 
+mod unary;
+
 // Modules mirror the packages, since generated code refers from one to another by relative paths.
 mod quorus {
     pub mod v1 {
