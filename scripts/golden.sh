@@ -247,6 +247,10 @@ if ((format >= 6)); then
     quietly apply -f since-6.yaml --yes
     start unknown unknown
     until_run unknown failed
+    start amended amended
+    until_step amended page awaiting
+    quietly runs skip amended check --reason "done by hand"
+    until_true "run amended stays held" has_event amended attention_requested 2
     start once once
     until_step once pay leased
 fi

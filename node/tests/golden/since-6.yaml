@@ -27,3 +27,16 @@ metadata: {name: unknown}
 spec:
   steps:
     - {id: child, workflow: {name: cut-short}, retry: {max_attempts: 3}}
+---
+# After a skip of `check`, the run stays held because of `pay`, while `page` is open.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: amended}
+spec:
+  on_failure: hold
+  steps:
+    - {id: pay, task: {type: exec, on_crash: fail}, with: {command: exec sleep 600}}
+    - {id: check, task: {type: exec}, with: {command: "sleep 2; false"}, retry: {max_attempts: 1}}
+  on_attention:
+    - {id: page, signal: {name: seen}}
+  output: checked

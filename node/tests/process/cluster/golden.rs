@@ -150,6 +150,9 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
         assert_eq!(ask(&cluster, "runs journal function").unwrap()["events"].as_array().unwrap().len(), 3);
         ask(&cluster, "runs cancel function").unwrap();
     }
+    if ends.contains(&ENDS_SINCE_6) {
+        ask(&cluster, "runs skip amended pay --reason paid").unwrap();
+    }
     let child = ask(&cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
     ask(&cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();
 
