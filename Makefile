@@ -39,7 +39,10 @@ demo: setup ## Three nodes, one is killed and replaced by a fourth, and the proo
 sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seeds 500" PROFILE=measure for many)
 	$(CARGO) build $(WORKSPACE) $(if $(PROFILE),--bin quorus-chaos,--bins) --profile $(or $(PROFILE),dev)
 	$(PROGRAMS)/quorus-chaos sim $(or $(SIM),--seeds 40 --minutes 2)
-	$(if $(SIM),,$(PROGRAMS)/quorus-chaos sim --regressions)
+
+.PHONY: sim-recorded
+sim-recorded: ## The recorded seeds with difficult situations
+	@$(MAKE) --no-print-directory sim SIM=--regressions
 
 .PHONY: mutants
 mutants: setup ## Plants bugs in simulated clusters, one after another; fails if an invariant misses one

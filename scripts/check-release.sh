@@ -5,7 +5,7 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
-all=(mutants sim gameday test-libraries fuzz test-deploy)
+all=(mutants sim sim-recorded gameday test-libraries fuzz test-deploy)
 checks=("$@")
 ((${#checks[@]})) || checks=("${all[@]}")
 for check in "${checks[@]}"; do
