@@ -1,9 +1,8 @@
 //! Finds what uses a definition that is deleted. A workflow that schedules, triggers or active runs use can't be deleted. Other
 //! users are a warning: they may name a definition that does not exist yet, too.
 //!
-//! Lists can be slightly out of date, so a run that starts at this moment can be missed. This does
-//! no harm, because a run keeps the definition that it started with. A listed run may have ended,
-//! so it is read again before it prevents the deletion.
+//! Each run whose start was answered before is found. One that starts at this moment can be missed, but keeps the definition
+//! that it started with. A listed run may have ended, so it is read again before it prevents the deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -178,6 +177,7 @@ pub async fn named_by_open_runs(
         namespace: namespace.to_owned(),
         statuses: OPEN.iter().map(|status| *status as i32).collect(),
         page_size: 1_000,
+        max_staleness: Some(prost_types::Duration::default()),
         ..v1::ListRunsRequest::default()
     };
     let (mut seen, mut named) = (BTreeSet::<(String, u64)>::new(), BTreeMap::new());
@@ -245,6 +245,7 @@ async fn open_runs(
         workflow: workflow.to_owned(),
         statuses: OPEN.iter().map(|status| *status as i32).collect(),
         page_size: u32::try_from(NAMED_MAX + 1).unwrap_or(1),
+        max_staleness: Some(prost_types::Duration::default()),
         ..v1::ListRunsRequest::default()
     };
     let mut found = Vec::new();
