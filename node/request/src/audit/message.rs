@@ -37,7 +37,7 @@ const NUMBERS: [&str; 11] =
     ["prune", "take_over", "strict", "node_id", "shard", "version", "workflow_version", "dry_run", "allow", "reject", "no_compensate"];
 /// Names of enum fields that say what a request is about.
 const CHOICES: [&str; 1] = ["change"];
-/// The longest text that is recorded, in bytes. Longer ones are left out.
+/// The longest text that is recorded, in bytes. A longer reason is cut; other texts are left out.
 const TEXT_MAX: usize = 1_024;
 /// Length of the gRPC header before a message. It says whether the message is compressed, and how long it is.
 const FRAME: usize = 5;
@@ -249,6 +249,10 @@ impl Reader {
                     Some(Field::Text(what)) if length <= TEXT_MAX as u64 => {
                         let text = rest.get(..usize::try_from(length).ok()?)?;
                         call.tell(|told| what.tell(told, String::from_utf8_lossy(text).into_owned()));
+                    }
+                    Some(Field::Text(What::Reason)) => {
+                        let text = rest.get(..TEXT_MAX)?.utf8_chunks().next()?.valid();
+                        call.tell(|told| told.reason = format!("{text}…"));
                     }
                     _ => {}
                 }
