@@ -201,7 +201,8 @@ pub(crate) fn status_line(run: &v1::Run) -> String {
         Some(budget) if budget.exceeded => ", out of budget",
         _ => "",
     };
-    format!("run {} is {}{paused}\n", run.run_id, run_status(run.status()))
+    let verb = if run.status() == v1::RunStatus::NeedsAttention { "" } else { "is " };
+    format!("run {} {verb}{}{paused}\n", run.run_id, run_status(run.status()))
 }
 
 /// Finds the runs that match the filter and allow the action.
