@@ -38,7 +38,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const READ_AGAIN: Duration = Duration::from_secs(600);
 /// What to do if rows can't be read that no other node replaces.
 const OWN_ROWS: &str = "It has rows of the node itself, which the cluster does not replace. Let this machine join as a new node: start it with an \
-                        empty data folder and --join";
+                        empty data folder and --join. If it is the only node, restore a backup instead";
 
 /// The error of a node that has stopped because only its next start can remove a damaged file.
 #[derive(Clone, Debug, thiserror::Error)]

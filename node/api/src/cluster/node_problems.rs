@@ -26,7 +26,8 @@ pub(crate) fn of_data(data: &DataCondition) -> Vec<String> {
     let copies = data.failing_copies.iter().map(|FailingCopy { group, node_id }| {
         format!("its copy of group {group} to node {node_id} keeps failing; the logs of both nodes say why")
     });
-    let own = "its replica of group 0 or its own rows are damaged; let the machine join as a new node, with an empty data folder";
+    let own = "its replica of group 0 or its own rows are damaged; if other nodes are a majority, let the machine join as a new node, \
+               with an empty data folder; otherwise keep the folder, and delete what is damaged or restore a backup";
     copies.chain(data.own_data_damaged.then(|| own.to_owned())).collect()
 }
 

@@ -30,6 +30,9 @@ pub enum StoreError {
         /// The error of the disk.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
+    /// The disk has found a version of a workflow in group 0 to be damaged.
+    #[error("{0} has damaged data. If no other node has a good replica, delete the workflow and apply it again")]
+    DamagedWorkflow(String, #[source] DiskError),
     /// One stored value refers to another one that is missing.
     #[error("{what} of run {uid} is missing, but something refers to it")]
     Missing {
@@ -43,7 +46,7 @@ pub enum StoreError {
 impl StoreError {
     /// True if the disk has found stored bytes to be damaged.
     pub fn is_damage(&self) -> bool {
-        matches!(self, Self::Disk(DiskError::Damaged { .. }) | Self::DamagedRun { .. })
+        matches!(self, Self::Disk(DiskError::Damaged { .. }) | Self::DamagedRun { .. } | Self::DamagedWorkflow(..))
     }
 
     /// True if the damage is in a blob file, so the key that was read exists. Only the text from RocksDB tells that.

@@ -191,7 +191,7 @@ impl Draft<'_> {
     ) -> Result<Option<(&'static Kind, &'e str, Bytes)>, StoreError> {
         let prefixed = || entry.split_once('/').unwrap_or_default();
         let ((noun, name), encoded) = match family {
-            Family::Workflow => (("workflow", entry), self.workflow(namespace, entry, 0)?.map(|latest| latest.workflow)),
+            Family::Workflow => (("workflow", entry), workflow::listed(&self.overlay, namespace, entry, 0)?.map(|latest| latest.workflow)),
             Family::Schedule => (("schedule", entry), Some(decode::<log::StoredSchedule>("schedule", row)?.definition)),
             Family::Trigger => (("trigger", entry), Some(decode::<log::StoredTrigger>("trigger", row)?.definition)),
             Family::Template => (("template", entry), Some(decode::<log::StoredResource>("template", row)?.resource)),

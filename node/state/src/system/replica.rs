@@ -253,10 +253,9 @@ fn apply_workflow(
     let name_key = workflow::name_key(namespace, name);
     let known = overlay.get(&name_key)?.map(workflow::decode_name).transpose()?.unwrap_or_default();
     if known.latest_digest == Some(digest)
-        && let Some(bytes) = overlay.get(&workflow::version_key(namespace, name, known.latest_version))?
+        && let Some(latest) = workflow::listed(&*overlay, namespace, name, known.latest_version)?
     {
-        let latest = workflow::decode_version(namespace, name, bytes)?;
-        return Ok(applied(latest, false));
+        return Ok(applied(WorkflowVersion { digest, ..latest }, false));
     }
     let version = WorkflowVersion {
         namespace: namespace.to_owned(),

@@ -140,6 +140,37 @@ async fn open_runs_with_damaged_values_cost_only_themselves_and_can_be_removed()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_workflow_of_the_only_node_is_named_and_can_be_applied_again() {
+    let mut cluster = Cluster::start_with(1, &ONE_SHARD).await;
+    let (client, large) = (cluster.client(), workflow("large", &text("definition", 4096)));
+    apply(&client, &large).await;
+    assert!(cluster.stop(1));
+    damage_value(&cluster, 1, "definition");
+    cluster.restart(1);
+    cluster.ready().await;
+    let named = "version 1 of workflow default/large has damaged data";
+    assert!(succeeds(&cluster, &["workflows", "list", "-o", "json"]).contains(named));
+    assert!(command(&cluster, &["start", "large"]).1.contains(named));
+    let other = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    std::fs::write(&other, workflow("other", "1")).unwrap();
+    succeeds(&cluster, &["apply", "--yes", "-f", other.path().to_str().unwrap()]);
+    apply(&client, &large).await;
+    succeeds(&cluster, &["workflows", "delete", "large"]);
+    apply(&client, &large).await;
+    succeeds(&cluster, &["start", "large", "--wait"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_takes_a_long_reason_and_the_audit_log_has_its_beginning() {
+    let cluster = Cluster::start_with(1, &ONE_SHARD).await;
+    ended_run(&cluster.client(), "r", 64).await;
+    succeeds(&cluster, &["runs", "purge", "r", "--yes", "--reason", &"€".repeat(5_000)]);
+    let cut = format!("\"{}…\"", "€".repeat(341));
+    eventually("the line is written", || async { succeeds(&cluster, &["audit", "list", "-o", "jsonl"]).contains(&cut).then_some(()) })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_finds_a_value_that_nobody_reads_and_damage_in_group_0() {
     let mut cluster = Cluster::start_with(3, &ONE_SHARD).await;
     let client = cluster.client_of(2);

@@ -11,8 +11,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{Principal, Timestamp};
-use quorus_proto::log;
-use quorus_raft::Index;
+use quorus_proto::{log, v1};
+use quorus_raft::{Index, disk::DiskError};
 
 pub(super) use self::cache::WorkflowCache;
 use super::SYSTEM_GROUP;
@@ -151,8 +151,31 @@ pub(super) fn get(
     } else {
         version
     };
-    let bytes = reader.read(&version_key(namespace, name, version))?;
+    let bytes = reader.read(&version_key(namespace, name, version)).map_err(|error| match error {
+        StoreError::Disk(source @ DiskError::Damaged { .. }) => {
+            StoreError::DamagedWorkflow(format!("version {version} of workflow {namespace}/{name}"), source)
+        }
+        other => other,
+    })?;
     Ok(bytes.map(|bytes| decode_version(namespace, name, bytes)).transpose()?)
+}
+
+/// Like [`get`], for lists. A damaged version has only its name, and the error as its description.
+pub(super) fn listed(
+    reader: &(impl Reader + ?Sized),
+    namespace: &str,
+    name: &str,
+    version: u64,
+) -> Result<Option<WorkflowVersion>, StoreError> {
+    let description = match get(reader, namespace, name, version) {
+        Err(error @ StoreError::DamagedWorkflow(..)) => error.to_string(),
+        read => return read,
+    };
+    let (namespace, name, reason) = (namespace.to_owned(), name.to_owned(), description.clone());
+    let metadata = Some(v1::Metadata { namespace: namespace.clone(), name: name.clone(), description, ..Default::default() });
+    let workflow = v1::Workflow { metadata, ..Default::default() }.encode_to_vec().into();
+    let (applied_at, applied_by) = (Timestamp(0), Principal::default());
+    Ok(Some(WorkflowVersion { namespace, name, version, workflow, digest: [0; 32], applied_at, applied_by, revision: 0, reason }))
 }
 
 /// True if a workflow has or had this version; 0 means any version. No number is used twice.
@@ -191,14 +214,15 @@ pub(super) fn page(
         let mut key = KeyReader::new(key)?;
         key.text()?;
         let name = key.last_text()?;
-        if decode_name(Bytes::copy_from_slice(value))?.latest_digest.is_none() {
+        let known = decode_name(Bytes::copy_from_slice(value))?;
+        if known.latest_digest.is_none() {
             return Ok(ControlFlow::Continue(()));
         }
         if is_full(&page.workflows, limit, |version| version.workflow.len()) {
             page.next = page.workflows.last().map(|workflow| workflow.name.clone());
             return Ok(ControlFlow::Break(()));
         }
-        page.workflows.extend(get(reader, namespace, name, 0)?);
+        page.workflows.extend(listed(reader, namespace, name, known.latest_version)?);
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(page)
@@ -224,7 +248,7 @@ pub(super) fn versions(
             page.next = page.versions.last().map(|version| version.version);
             break;
         }
-        page.versions.extend(get(reader, namespace, name, number)?);
+        page.versions.extend(listed(reader, namespace, name, number)?);
         number -= 1;
     }
     Ok(page)
