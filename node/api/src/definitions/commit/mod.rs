@@ -85,6 +85,10 @@ async fn apply_here(
     message: &v1::ApplyDefinitionsRequest,
 ) -> Option<Result<v1::ApplyDefinitionsResponse, Status>> {
     let commit = message.commit.clone().unwrap_or_default();
+    // The search for open runs has to ask other nodes, which a forwarded request would not do.
+    let mut own = request_context.clone();
+    (own.forwarded, own.relayed) = (false, false);
+    let request_context = &own;
     let tried = async {
         for _ in 0..JUDGEMENTS_MAX {
             if !group.leadership().borrow().here {
