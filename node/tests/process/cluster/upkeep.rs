@@ -153,7 +153,8 @@ async fn a_damaged_workflow_of_the_only_node_is_named_and_can_be_applied_again()
     assert!(command(&cluster, &["start", "large"]).1.contains(named));
     let other = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     std::fs::write(&other, workflow("other", "1")).unwrap();
-    succeeds(&cluster, &["apply", "--yes", "-f", other.path().to_str().unwrap()]);
+    let (code, printed) = command(&cluster, &["apply", "--set", "all", "--prune", "--yes", "-f", other.path().to_str().unwrap()]);
+    assert!(code == 0 && printed.contains(named), "{printed}");
     apply(&client, &large).await;
     succeeds(&cluster, &["workflows", "delete", "large"]);
     apply(&client, &large).await;

@@ -119,6 +119,16 @@ impl Judgement {
         let known = known(&before, &namespaces).map_err(broken)?;
         let namespaces = namespaces.into_iter().map(str::to_owned).collect();
         let mut judged = Self { commit: Commit { judged_at, namespaces, ..Commit::default() }, warnings: Vec::new(), entries: Vec::new() };
+        // A damaged workflow has no label, so it is not pruned. Nor does applying the same text repair it.
+        for (key, _) in known.iter().filter(|(key, label)| label.is_none() && (set.is_some() || named.contains(*key))) {
+            if key.kind.is_workflow()
+                && let Err(damage) = before.workflow(&key.namespace, &key.name, 0)
+                && part::permitted(key, "List").is_ok()
+            {
+                let problem = Problem::error("set", "damaged-workflow", damage.to_string());
+                judged.warnings.push(resource::wire(problem.with_hint("use `quorus workflows delete`, not `--prune`").as_warning()));
+            }
+        }
 
         // Workflows get the templates of the commit, or else those of the cluster.
         let mut library = Library::new(&home);
