@@ -409,7 +409,7 @@ impl Checked {
             let message = format!("workflow `{}` is not applied yet; firings fail until it is", run.workflow);
             problems.push(quorus_language::Problem::error("spec.run.workflow", "unknown-workflow", message));
         }
-        if let Some(version) = known {
+        if let Some(version) = known.filter(|version| !version.is_damaged()) {
             let plan = context.plans.compile(&version.digest, version.workflow.clone()).map_err(|error| errors::internal(&error))?;
             let now = log::Firing { scheduled_at: Some(to_proto::time(context.clock.now())), ..log::Firing::default() };
             let checked = firing::input(key, definition, &now).and_then(|input| {

@@ -431,7 +431,7 @@ fn version(stored: &WorkflowVersion) -> Result<v1::WorkflowVersion, Status> {
         workflow: Some(workflow),
         version: stored.version,
         digest: data_encoding::HEXLOWER.encode(&stored.digest),
-        applied_at: Some(to_proto::time(stored.applied_at)),
+        applied_at: (!stored.is_damaged()).then(|| to_proto::time(stored.applied_at)),
         applied_by: Some(to_proto::principal(&stored.applied_by)),
         reason: stored.reason.clone(),
         ..v1::WorkflowVersion::default()

@@ -166,7 +166,8 @@ pub async fn open_parents(
     Ok(warnings)
 }
 
-/// The definitions that the versions of a namespace's open runs name, each with one such run. `None` if there are too many runs to read.
+/// The definitions that the versions of a namespace's open runs name, each with one such run.
+/// `None` if there are too many runs to read, or such a version is damaged.
 pub async fn named_by_open_runs(
     context: &ServiceContext,
     request_context: &RequestContext,
@@ -191,6 +192,9 @@ pub async fn named_by_open_runs(
             seen.insert(version);
             let stored = state.workflow(namespace, &run.workflow, run.workflow_version).map_err(|error| errors::internal(&error))?;
             let Some(stored) = stored else { continue };
+            if stored.is_damaged() {
+                return Ok(None);
+            }
             let key = DefinitionKey { kind: Kind::of::<v1::Workflow>(), namespace: stored.namespace, name: stored.name };
             for used in named_by(&StoredDefinition { key, encoded: stored.workflow }) {
                 named.insert(used, run.run_id.clone());

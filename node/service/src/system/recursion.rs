@@ -17,7 +17,7 @@ use crate::ServiceContext;
 pub fn warnings(context: &ServiceContext, state: &quorus_node_state::system::Draft<'_>, plan: &Plan) -> Vec<v1::Problem> {
     // A workflow that can't be read can't be started either.
     let find = |name: &str| {
-        let version = state.workflow(&plan.namespace, name, 0).ok()??;
+        let version = state.workflow(&plan.namespace, name, 0).ok()?.filter(|version| !version.is_damaged())?;
         context.plans.compile(&version.digest, version.workflow).ok()
     };
     let warning = |problem: quorus_engine::Problem| v1::Problem {
@@ -54,7 +54,8 @@ pub fn trigger_cycle(
         }
         let followers = others.iter().filter(|other| matches!(&other.source, Source::Ends(followed) if followed.contains(last)));
         let version = state.workflow(namespace, last, 0).map_err(|error| errors::internal(&error))?;
-        let plan = version.and_then(|version| context.plans.compile(&version.digest, version.workflow).ok());
+        let readable = version.filter(|version| !version.is_damaged());
+        let plan = readable.and_then(|version| context.plans.compile(&version.digest, version.workflow).ok());
         let next = followers.filter_map(Definition::workflow).chain(plan.as_deref().map(children).unwrap_or_default());
         ways.extend(next.map(|next| [way.as_slice(), &[next.to_owned()]].concat()));
     }

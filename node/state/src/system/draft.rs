@@ -21,6 +21,7 @@ use crate::{
     codec::decode,
     store::{
         StoreError,
+        definition::visit_versions,
         key::{Family, KeyReader, KeyWriter},
         overlay::Overlay,
         reader::Reader,
@@ -101,12 +102,12 @@ impl SystemStore {
 }
 
 impl Draft<'_> {
-    /// A version of a workflow; 0 is the latest.
+    /// A version of a workflow; 0 is the latest. Damage is no error: see [`WorkflowVersion::is_damaged`].
     ///
     /// # Errors
     /// If the disk fails, or has data that this version can't read.
     pub fn workflow(&self, namespace: &str, name: &str, version: u64) -> Result<Option<WorkflowVersion>, StoreError> {
-        workflow::get(&self.overlay, namespace, name, version)
+        workflow::listed(&self.overlay, namespace, name, version)
     }
 
     /// A shared template.
@@ -125,18 +126,18 @@ impl Draft<'_> {
         super::template::all(&self.overlay, namespace)
     }
 
-    /// The bytes of all versions of a namespace's workflows, and of its templates.
+    /// The bytes of all readable versions of a namespace's workflows, and of its templates.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn workflow_bytes(&self, namespace: &str) -> Result<u64, StoreError> {
         let mut bytes = 0;
-        for family in [Family::WorkflowVersion, Family::Template] {
-            self.overlay.visit(&KeyWriter::new(SYSTEM_GROUP, family, 0).text(namespace).range(), |_, value| {
-                bytes += value.len() as u64;
-                Ok(ControlFlow::Continue(()))
-            })?;
-        }
+        let mut count = |row: &[u8]| {
+            bytes += row.len() as u64;
+            Ok(ControlFlow::Continue(()))
+        };
+        visit_versions(&self.overlay, Some(namespace), |row| count(&row))?;
+        self.overlay.visit(&KeyWriter::new(SYSTEM_GROUP, Family::Template, 0).text(namespace).range(), |_, row| count(row))?;
         Ok(bytes)
     }
 

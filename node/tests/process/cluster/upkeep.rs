@@ -1,6 +1,6 @@
 //! Tests of the scrub, of repairs and removals with damaged values, and of the erasure.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Stdio};
 
 use quorus_proto::v1;
 use quorus_sdk::{Client, exit_code};
@@ -159,6 +159,36 @@ async fn a_damaged_workflow_of_the_only_node_is_named_and_can_be_applied_again()
     succeeds(&cluster, &["workflows", "delete", "large"]);
     apply(&client, &large).await;
     succeeds(&cluster, &["start", "large", "--wait"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_workflow_stays_in_its_set_and_fails_neither_quotas_nor_its_users() {
+    let (mut cluster, _) = Cluster::start_secure(1).await;
+    let sync = |cluster: &Cluster, set: &str, text: &str| {
+        let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+        fs::write(&file, text).unwrap();
+        let mut command = quorus(cluster);
+        command.args(["apply", "--set", set, "--prune", "--yes", "-f"]).arg(file.path()).env("QUORUS_KEY", cluster.key.as_ref().unwrap());
+        let ended = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+        let printed = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+        if ended.status.success() { Ok(printed) } else { Err(printed) }
+    };
+    sync(&cluster, "git", &workflow("large", &text("definition", 4096))).unwrap();
+    assert!(cluster.stop(1));
+    damage_value(&cluster, 1, "definition");
+    cluster.set("QUORUS_LIMITS_STORED_MIB", "1");
+    cluster.restart(1);
+    cluster.ready().await;
+
+    let users =
+        [("Schedule", "cron: '0 0 1 1 *', run: {workflow: large}"), ("Trigger", "after: {workflows: [other]}, start: {workflow: large}")];
+    let users =
+        users.map(|(kind, spec)| format!("---\napi_version: quorus/v1\nkind: {kind}\nmetadata: {{name: user}}\nspec: {{{spec}}}\n"));
+    let printed = sync(&cluster, "git", &(workflow("other", "1") + &users.concat())).unwrap();
+    assert!(printed.contains("workflow default/large has damaged data"), "{printed}");
+    let refusal = sync(&cluster, "ci", &workflow("large", "1")).unwrap_err();
+    assert!(refusal.contains("belongs to set `git`"), "{refusal}");
+    sync(&cluster, "git", &workflow("large", "1")).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,7 @@ use quorus_node_service::{
 use quorus_node_state::{
     formats::Format,
     store::StoreError,
-    system::{Commit, DefinitionKey, Draft, StoredDefinition, SystemAnswer, SystemCommand},
+    system::{Commit, DefinitionKey, Draft, StoredDefinition, SystemAnswer, SystemCommand, WorkflowVersion},
 };
 use quorus_proto::v1::{self, DefinitionEffect as Effect, any_definition::Definition as Typed};
 use quorus_text::plural;
@@ -31,7 +31,7 @@ use tonic::{Code, Status};
 use super::{
     part::{self, Checked},
     pruning::Pruning,
-    set::Set,
+    set::{Set, listed_label},
 };
 use crate::definitions::template_service;
 
@@ -116,19 +116,10 @@ impl Judgement {
         let mut namespaces = of_definitions.clone();
         namespaces.extend(set.iter().flat_map(Set::namespaces));
         namespaces.extend(commit.prune_namespaces.iter().map(String::as_str).filter(|namespace| *namespace != ALL_NAMESPACES));
-        let known = known(&before, &namespaces).map_err(broken)?;
+        let mut known = known(&before, &namespaces).map_err(broken)?;
         let namespaces = namespaces.into_iter().map(str::to_owned).collect();
         let mut judged = Self { commit: Commit { judged_at, namespaces, ..Commit::default() }, warnings: Vec::new(), entries: Vec::new() };
-        // A damaged workflow has no label, so it is not pruned. Nor does applying the same text repair it.
-        for (key, _) in known.iter().filter(|(key, label)| label.is_none() && (set.is_some() || named.contains(*key))) {
-            if key.kind.is_workflow()
-                && let Err(damage) = before.workflow(&key.namespace, &key.name, 0)
-                && part::permitted(key, "List").is_ok()
-            {
-                let problem = Problem::error("set", "damaged-workflow", damage.to_string());
-                judged.warnings.push(resource::wire(problem.with_hint("use `quorus workflows delete`, not `--prune`").as_warning()));
-            }
-        }
+        let damaged = judged.note_damage(&before, &mut known, |key| set.is_some() || named.contains(key)).map_err(broken)?;
 
         // Workflows get the templates of the commit, or else those of the cluster.
         let mut library = Library::new(&home);
@@ -169,13 +160,15 @@ impl Judgement {
             let is_member = |(key, label): &(&DefinitionKey, &Option<String>)| {
                 label.as_ref().is_some_and(|label| set.other_owner(key, label).is_none())
             };
-            let lacking = known.iter().filter(is_member).map(|(key, _)| key).filter(|key| !named.contains(*key)).collect();
+            let lacking = known.iter().filter(is_member).map(|(key, _)| key).filter(|key| !named.contains(*key));
+            // A list can be outdated, so only a label is reason enough to delete.
+            let (unreadable, lacking): (Vec<_>, Vec<_>) = lacking.partition(|key| damaged.contains(*key));
             let mut pruning = Pruning::of(commit, set, &of_definitions, lacking);
             if commit.keep_in_use {
                 pruning.keep_in_use(context, request_context, &before, set).await?;
             }
             let recorded = (context.system.format() >= Format::V6).then_some(&of_definitions);
-            judged.commit.sets = set.changed(named.iter().chain(pruning.kept), recorded);
+            judged.commit.sets = set.changed(named.iter().chain(pruning.kept).chain(unreadable), recorded);
             judged.warnings.extend(pruning.warnings);
             for key in pruning.deleted {
                 let mut entry = Entry::new(key.clone(), Effect::Deleted);
@@ -188,6 +181,26 @@ impl Judgement {
             judged.judge_result(context, request_context, (&before, &known), pending, purpose).await?;
         }
         Ok(judged)
+    }
+
+    /// Returns the damaged workflows that matter, and warns of them. Their labels can't be read, and come from the lists of the sets.
+    fn note_damage(
+        &mut self,
+        before: &Draft<'_>,
+        known: &mut Known,
+        matters: impl Fn(&DefinitionKey) -> bool,
+    ) -> Result<BTreeSet<DefinitionKey>, StoreError> {
+        let mut damaged = BTreeSet::new();
+        for (key, label) in known.iter_mut().filter(|(key, label)| key.kind.is_workflow() && label.is_none() && matters(key)) {
+            let Some(version) = before.workflow(&key.namespace, &key.name, 0)?.filter(WorkflowVersion::is_damaged) else { continue };
+            *label = listed_label(before.sets()?, key);
+            damaged.insert(key.clone());
+            if part::permitted(key, "List").is_ok() {
+                let problem = Problem::error("set", "damaged-workflow", version.reason);
+                self.warnings.push(resource::wire(problem.with_hint("use `quorus workflows delete`, not `--prune`").as_warning()));
+            }
+        }
+        Ok(damaged)
     }
 
     /// Judges the definitions in the state after the commands.

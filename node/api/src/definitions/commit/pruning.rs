@@ -79,7 +79,9 @@ impl<'k> Pruning<'k> {
             for key in keys {
                 let message = match &named {
                     Some(named) => named.get(key).map(|run| format!("in namespace `{namespace}`, the open run `{run}` may need {key}")),
-                    None => Some(format!("namespace `{namespace}` has too many open runs to find out whether one needs {key}")),
+                    None => Some(format!(
+                        "open runs of namespace `{namespace}` may need {key}: they are too many to check, or one has a damaged workflow"
+                    )),
                 };
                 kept.extend(message.map(|message| (key, message)));
             }

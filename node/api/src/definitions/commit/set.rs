@@ -27,6 +27,11 @@ fn entry(key: &DefinitionKey) -> String {
     format!("{}/{}/{}", key.kind, key.namespace, key.name)
 }
 
+/// The label of a member in a namespace, from the lists of the sets.
+pub(super) fn listed_label(sets: Vec<StoredSet>, key: &DefinitionKey) -> Option<String> {
+    sets.into_iter().find(|set| set.members.contains(&entry(key))).map(|set| set.name)
+}
+
 fn has_any(commit: &AppliedTogether, namespaces: &BTreeSet<&str>) -> bool {
     commit.namespaces.iter().any(|namespace| namespaces.contains(namespace.as_str()))
 }

@@ -228,8 +228,10 @@ fn a_damaged_definition_is_read_from_group_0_and_stops_no_start_after_a_sweep() 
     assert!(shard.store.definition(&[0; 32]).unwrap_err().is_damage());
     let log::StoredDefinition { digest, workflow, .. } = large_definition();
     let version = log::StoredWorkflowVersion { digest, workflow, ..Default::default() };
-    let key = KeyWriter::new(SYSTEM_GROUP, Family::WorkflowVersion, 3).text("ns").finish();
-    batch.put(Table::State, key, Bytes::from(version.encode_to_vec()));
+    let name = log::StoredWorkflow { first_version: 1, latest_version: 1, ..Default::default() };
+    let key = KeyWriter::new(SYSTEM_GROUP, Family::Workflow, 4).text("ns").last(b"w").finish();
+    batch.put(Table::State, key, Bytes::from(name.encode_to_vec()));
+    batch.put(Table::State, definition::version_key("ns", "w", 1), Bytes::from(version.encode_to_vec()));
     shard.disk.write(batch, Durability::Buffered).unwrap();
     assert_eq!(shard.store.definition(&[0; 32]).unwrap(), Some(version.workflow));
 

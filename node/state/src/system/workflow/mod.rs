@@ -16,6 +16,7 @@ use quorus_raft::{Index, disk::DiskError};
 
 pub(super) use self::cache::WorkflowCache;
 use super::SYSTEM_GROUP;
+pub(super) use crate::store::definition::version_key;
 use crate::{
     codec::{self, CodecError},
     store::{
@@ -48,6 +49,13 @@ pub struct WorkflowVersion {
     pub reason: String,
 }
 
+impl WorkflowVersion {
+    /// True if this only stands for a version that can't be read. Then `reason` has the error.
+    pub fn is_damaged(&self) -> bool {
+        self.digest == [0; 32]
+    }
+}
+
 /// A page of the list of workflows.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkflowPage {
@@ -78,14 +86,6 @@ pub(super) struct WorkflowName {
 
 pub(super) fn name_key(namespace: &str, name: &str) -> Bytes {
     KeyWriter::new(SYSTEM_GROUP, Family::Workflow, namespace.len() + 1 + name.len()).text(namespace).last(name.as_bytes()).finish()
-}
-
-pub(super) fn version_key(namespace: &str, name: &str, version: u64) -> Bytes {
-    KeyWriter::new(SYSTEM_GROUP, Family::WorkflowVersion, namespace.len() + name.len() + 10)
-        .text(namespace)
-        .text(name)
-        .number(version)
-        .finish()
 }
 
 pub(super) fn encode_name(name: &WorkflowName) -> Bytes {
@@ -174,8 +174,7 @@ pub(super) fn listed(
     let (namespace, name, reason) = (namespace.to_owned(), name.to_owned(), description.clone());
     let metadata = Some(v1::Metadata { namespace: namespace.clone(), name: name.clone(), description, ..Default::default() });
     let workflow = v1::Workflow { metadata, ..Default::default() }.encode_to_vec().into();
-    let (applied_at, applied_by) = (Timestamp(0), Principal::default());
-    Ok(Some(WorkflowVersion { namespace, name, version, workflow, digest: [0; 32], applied_at, applied_by, revision: 0, reason }))
+    Ok(Some(WorkflowVersion { namespace, name, version, workflow, reason, ..WorkflowVersion::default() }))
 }
 
 /// True if a workflow has or had this version; 0 means any version. No number is used twice.
