@@ -201,7 +201,7 @@ fn load_workflow(text: &Text<'_>, named: Option<&Spanned<String>>, templates: &[
         let at = named.map(|named| named.referenced);
         text.render(&[text.diagnostic("no-workflow", at, failure.text(), "")])
     })?;
-    let mut library = quorus_language::Library::default();
+    let mut library = quorus_language::Library::default().with_remedy("name its file or folder in the test file: `templates: [PATH]`");
     library.add_text(&definition, &shown);
     for place in templates {
         let sources = source::read(&folder.join(&place.value).to_string_lossy());
@@ -214,12 +214,7 @@ fn load_workflow(text: &Text<'_>, named: Option<&Spanned<String>>, templates: &[
     let is_kind = |document: &&String, kind: &str| quorus_language::read_resources(document, "").iter().any(|read| read.kind == kind);
     let workflows: Vec<_> = documents.iter().filter(|document| is_kind(document, quorus_language::KIND)).collect();
     let only = if let [only] = workflows.as_slice() { only } else { &definition };
-    library.load(only, &shown).map_err(|mut diagnostics| {
-        for unknown in diagnostics.iter_mut().filter(|found| found.code == "unknown-template" && !found.hint.starts_with("did you mean")) {
-            unknown.hint = "name its file or folder in the test file: `templates: [PATH]`".to_owned();
-        }
-        render_all(&diagnostics, &definition, true) + "\n"
-    })
+    library.load(only, &shown).map_err(|diagnostics| render_all(&diagnostics, &definition, true) + "\n")
 }
 
 fn play(text: &Text<'_>, case: &Case, workflow: &Loaded, policies: &Policies, folder: &Path) -> Result<TestResult, String> {

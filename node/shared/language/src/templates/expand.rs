@@ -204,6 +204,7 @@ impl<'t> Expander<'t> {
         Ok((name, template))
     }
 
+    /// The problem of an unknown template has a hint only if another name is close.
     fn unknown(&self, path: &str, name: &str) -> Problem {
         let path = format!("{path}.use.name");
         if name.is_empty() {
@@ -213,10 +214,7 @@ impl<'t> Expander<'t> {
         let shipped: Vec<String> = shipped::names().collect();
         let known = self.templates.keys().chain(&shipped).map(String::as_str).take_while(|_| self.problems.len() < HINTED_MAX);
         let meant = shipped.iter().map(String::as_str).find(|full| full.split_once('/').is_some_and(|(_, short)| short == name));
-        let hint = match meant.or_else(|| schema::closest(name, known)) {
-            Some(meant) => format!("did you mean `{meant}`?"),
-            None => "define it in `spec.templates`, or as a `Template`; `quorus templates list` shows those that you may use".to_owned(),
-        };
-        Problem::error(path, UNKNOWN_TEMPLATE, format!("there is no template `{name}`")).with_hint(hint)
+        let hint = meant.or_else(|| schema::closest(name, known)).map(|meant| format!("did you mean `{meant}`?").into());
+        Problem { hint, ..Problem::error(path, UNKNOWN_TEMPLATE, format!("there is no template `{name}`")) }
     }
 }

@@ -29,6 +29,7 @@ pub struct Library {
     namespace: String,
     pub(crate) is_partial: bool,
     pub(crate) warns_of_repeats: bool,
+    pub(crate) remedy: Option<&'static str>,
     templates: BTreeMap<String, std::sync::Arc<Entry>>,
 }
 
@@ -65,6 +66,12 @@ impl Library {
     #[must_use]
     pub fn warning_of_repeats(self) -> Self {
         Self { warns_of_repeats: true, ..self }
+    }
+
+    /// Sets the hint for a template that is missing here, and whose name is close to no other.
+    #[must_use]
+    pub fn with_remedy(self, remedy: &'static str) -> Self {
+        Self { remedy: Some(remedy), ..self }
     }
 
     /// Adds the templates among the documents of a text. Of two with the same name, the first counts.

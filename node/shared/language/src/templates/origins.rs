@@ -24,6 +24,8 @@ pub(crate) struct Traced {
     pub(crate) within: Option<Within>,
     /// The name of the template, if the problem is that there is none.
     pub(crate) unknown: Option<String>,
+    /// True if that name is nearly that of a known template.
+    pub(crate) is_misspelt: bool,
 }
 
 /// The template that has a problem, and the step of the workflow that leads to it.
@@ -60,11 +62,16 @@ impl Origins {
             }
             let step = problem.path.strip_suffix(".use.name").filter(|_| problem.code == UNKNOWN_TEMPLATE);
             let unknown = step.and_then(|step| self.uses.get(step)).map(|found| found.template.clone());
+            let is_misspelt = step.is_some() && problem.hint.is_some();
+            if step.is_some() && !is_misspelt {
+                problem.hint =
+                    Some("define it in `spec.templates`, or as a `Template`; `quorus templates list` shows those that you may use".into());
+            }
             let is_copy = inherited.is_some();
             problem.path = inherited.unwrap_or(problem.path);
             let within = self.in_template(&mut problem);
             let key = (problem.path.clone(), problem.code, problem.offset, within.as_ref().map(|_| problem.message.clone()));
-            (!(is_copy || within.is_some()) || seen.insert(key)).then_some(Traced { problem, within, unknown })
+            (!(is_copy || within.is_some()) || seen.insert(key)).then_some(Traced { problem, within, unknown, is_misspelt })
         };
         problems.into_iter().filter_map(traced).collect()
     }

@@ -62,14 +62,19 @@ pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded,
     let Some(mut workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
     library.complete(&mut workflow);
     let (plan, mut problems, origins, definition) = check_traced(&workflow, Age::New, library.is_partial);
-    problems.extend(origins.overruled(&read.source_map).into_iter().map(|problem| Traced { problem, within: None, unknown: None }));
+    problems.extend(origins.overruled(&read.source_map).into_iter().map(|problem| Traced {
+        problem,
+        within: None,
+        unknown: None,
+        is_misspelt: false,
+    }));
     for traced in &mut problems {
         let Some(name) = &traced.unknown else { continue };
         let (meant, may_be_elsewhere) = (library.meant(&workflow, name), traced.may_be_elsewhere());
-        let problem = &mut traced.problem;
-        problem.hint = meant.map(|name| format!("did you mean `{name}`?").into()).or(problem.hint.take());
-        // A name that is nearly that of a template here is a mistake.
-        problem.warning &= may_be_elsewhere && !problem.hint.as_ref().is_some_and(|hint| hint.starts_with("did you mean"));
+        let (problem, is_misspelt) = (&mut traced.problem, traced.is_misspelt || meant.is_some());
+        let remedy = library.remedy.filter(|_| !is_misspelt).map(Into::into);
+        problem.hint = meant.map(|name| format!("did you mean `{name}`?").into()).or(remedy).or(problem.hint.take());
+        problem.warning &= may_be_elsewhere && !is_misspelt;
         if problem.warning {
             problem.message = format!("{} here, so its use is not checked", problem.message);
             problem.hint = Some("the cluster may have it, and checks the use when the workflow is applied".into());

@@ -174,3 +174,20 @@ fn a_parameter_that_is_left_out_or_wrong_shows_before_the_run_wherever_it_is_pas
     }
     assert!(refusal(&spec("{}", "{}").replace("input.n}", "input.n + 1}")).contains("write only `${input.NAME}`"));
 }
+
+#[test]
+fn a_misspelt_template_is_an_error_with_its_correction_and_another_gets_the_remedy() {
+    let text = |name: &str| {
+        format!("{{api_version: quorus/v1, kind: Workflow, metadata: {{name: w}}, spec: {{steps: [{{id: a, use: {name}}}]}}}}")
+    };
+    let hint =
+        |library: &quorus_language::Library, name: &str| library.load(&text(name), "w.yaml").err().map(|found| found[0].hint.clone());
+    let plain = quorus_language::Library::default();
+    let (partial, with_remedy) = (plain.clone().partial(), plain.clone().with_remedy("add it"));
+    for library in [&plain, &partial, &with_remedy] {
+        assert_eq!(hint(library, "slack").unwrap(), "did you mean `quorus/slack`?");
+    }
+    assert!(hint(&plain, "elsewhere").unwrap().starts_with("define it in"));
+    assert_eq!(hint(&with_remedy, "elsewhere").unwrap(), "add it");
+    assert_eq!(hint(&partial, "elsewhere"), None);
+}
