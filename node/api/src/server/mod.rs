@@ -6,6 +6,7 @@ pub(crate) mod misdirected;
 pub(crate) mod tls_required;
 
 mod lanes;
+mod reflection;
 mod routes;
 mod transport;
 
@@ -22,7 +23,6 @@ use quorus_node_request::{
 use quorus_node_service::ServiceContext;
 use quorus_node_workers::gateway::ShortenOutcomes;
 use quorus_proto::{
-    DESCRIPTORS,
     peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
     v1::worker_service_server::WorkerServiceServer,
 };
@@ -89,9 +89,6 @@ pub enum Error {
     /// The port of the gRPC server can't be used.
     #[error("the listening socket can't be used")]
     Socket(#[from] std::io::Error),
-    /// Reflection can't use the descriptors of the services.
-    #[error("reflection can't be served")]
-    Reflection(#[from] tonic_reflection::server::Error),
 }
 
 /// The dependencies of the gRPC server.
@@ -172,11 +169,6 @@ impl Server {
         let (health, health_service) = tonic_health::server::health_reporter();
         // The status must be set before the first health check, because a new health reporter answers "serving".
         set_serving(&health, false).await;
-        let reflect = || {
-            tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(DESCRIPTORS)
-                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        };
         let workers = Workers {
             node: format!("node-{}", api.node_id),
             gateway: api.gateway.clone(),
@@ -218,10 +210,8 @@ impl Server {
             incoming = others;
         }
         let router = builder
-            .add_routes(routes::of_api(&api, &draining))
+            .add_routes(reflection::added_to(routes::of_api(&api, &draining)))
             .add_service(health_service)
-            .add_service(reflect().build_v1()?)
-            .add_service(reflect().build_v1alpha()?)
             .add_service(ShortenOutcomes(workers))
             .add_service(api.port.service())
             .add_service(api.permits.service())

@@ -12,6 +12,7 @@ mod large_requests;
 mod on_call;
 mod policies;
 mod post_mortem;
+mod reflection;
 mod refusals;
 mod trial;
 mod verbs;
