@@ -18,6 +18,13 @@ while (($#)); do
     "--out-dir "*) folder=$2 ;;
     # This copy only serves a build script.
     '--cfg feature="miette"') [[ $crate != prost_reflect ]] || more+=(-Copt-level=0) ;;
+    # kube asks for this feature, and no program reads its records. It would add code to each log statement of all crates.
+    '--cfg feature="log"')
+        if [[ $crate == tracing ]]; then
+            shift 2
+            continue
+        fi
+        ;;
     "--test "* | "--crate-type bin")
         # Otherwise each start of a program relocates some hundred thousand addresses.
         [[ $OSTYPE != linux* || -z ${CARGO_PRIMARY_PACKAGE:-} ]] || more+=(-Crelocation-model=static)
