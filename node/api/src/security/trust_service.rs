@@ -7,7 +7,7 @@ use quorus_node_base::{
     connection::ConnectedPeer,
     trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
 };
-use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
+use quorus_node_request::wire::{RequestContext, SameName, errors, errors::reason, to_proto};
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, RootInfo, SystemAnswer, SystemCommand, TrustChange},
@@ -42,7 +42,7 @@ impl TrustService for Api {
             }
         });
         Ok(Response::new(v1::GetTrustResponse {
-            security: to_message(cluster.trust.security).into(),
+            security: cluster.trust.security.to_proto().into(),
             root_key_hash: self.context.trust.root().map(|hash| hash.to_string()).unwrap_or_default(),
             nodes: nodes.collect(),
             issuers: cluster.trust.issuers.keys().copied().collect(),
@@ -53,12 +53,8 @@ impl TrustService for Api {
     async fn set_security(&self, request: Request<v1::SetSecurityRequest>) -> Reply<v1::SetSecurityResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
-        let security = match request.into_inner().security() {
-            v1::Security::Unspecified => return Err(errors::invalid(vec![("security".into(), "is required".into())])),
-            v1::Security::Open => Security::Open,
-            v1::Security::Mixed => Security::Mixed,
-            v1::Security::Secure => Security::Secure,
-        };
+        let security = Security::from_proto(request.into_inner().security())
+            .ok_or_else(|| errors::invalid(vec![("security".into(), "is required".into())]))?;
         let cluster = self.latest().await?;
         if security > Security::Open {
             refuse_uncertified(&cluster)?;
@@ -146,14 +142,6 @@ impl Api {
             SystemAnswer::ClusterChanged { changed } => Ok(changed),
             _ => Err(errors::outcome_unknown()),
         }
-    }
-}
-
-fn to_message(security: Security) -> v1::Security {
-    match security {
-        Security::Open => v1::Security::Open,
-        Security::Mixed => v1::Security::Mixed,
-        Security::Secure => v1::Security::Secure,
     }
 }
 

@@ -9,7 +9,7 @@ use quorus_language::Problem;
 use quorus_node_request::{
     definitions::{resource, schedule::Definition},
     wire::{
-        errors,
+        SameName, errors,
         errors::reason,
         to_proto::{stored_principal, time},
     },
@@ -59,7 +59,7 @@ pub fn view(
         id: range.id.clone(),
         from: Some(time(Timestamp(range.done_until_ms + 1))),
         until: Some(time(Timestamp(range.until_ms))),
-        overlap: overlap_policy(range.overlap()).into(),
+        overlap: range.overlap().to_proto().into(),
         principal: range.principal.clone().map(stored_principal),
     });
     let exists = state.revision > 0;
@@ -99,21 +99,9 @@ pub async fn without_ended_runs(context: &ServiceContext, namespace: &str, sched
 
 /// Converts a stored firing.
 pub fn view_of_firing(firing: log::Firing) -> v1::Firing {
-    let status = match firing.status() {
-        log::FiringStatus::Unspecified => v1::FiringStatus::Unspecified,
-        log::FiringStatus::Starting => v1::FiringStatus::Starting,
-        log::FiringStatus::Waiting => v1::FiringStatus::Waiting,
-        log::FiringStatus::Started => v1::FiringStatus::Started,
-        log::FiringStatus::Skipped => v1::FiringStatus::Skipped,
-        log::FiringStatus::Failed => v1::FiringStatus::Failed,
-    };
-    let cause = match firing.cause() {
-        log::FiringCause::Unspecified => v1::FiringCause::Unspecified,
-        log::FiringCause::Time => v1::FiringCause::Time,
-        log::FiringCause::Backfill => v1::FiringCause::Backfill,
-        log::FiringCause::Manual => v1::FiringCause::Manual,
-    };
-    let overlap = overlap_policy(firing.overlap());
+    let status = firing.status().to_proto();
+    let cause = firing.cause().to_proto();
+    let overlap = firing.overlap().to_proto();
     v1::Firing {
         number: firing.number,
         scheduled_at: firing.scheduled_at,
@@ -131,17 +119,6 @@ pub fn view_of_firing(firing: log::Firing) -> v1::Firing {
         overlap: overlap.into(),
         missing: firing.missing,
         muted_by: firing.muted_by,
-    }
-}
-
-fn overlap_policy(policy: log::OverlapPolicy) -> v1::OverlapPolicy {
-    match policy {
-        log::OverlapPolicy::Unspecified => v1::OverlapPolicy::Unspecified,
-        log::OverlapPolicy::Skip => v1::OverlapPolicy::Skip,
-        log::OverlapPolicy::BufferOne => v1::OverlapPolicy::BufferOne,
-        log::OverlapPolicy::Allow => v1::OverlapPolicy::Allow,
-        log::OverlapPolicy::CancelOther => v1::OverlapPolicy::CancelOther,
-        log::OverlapPolicy::TerminateOther => v1::OverlapPolicy::TerminateOther,
     }
 }
 

@@ -18,6 +18,7 @@ use super::{
     resource::{self, millis, missing},
     timing::{Timing, TimingRule, parse_time},
 };
+use crate::wire::SameName;
 
 /// The `kind` in a schedule's definition.
 pub const KIND: &str = "Schedule";
@@ -139,14 +140,7 @@ fn compiled(schedule: &Schedule, stored: bool) -> Result<Definition, Vec<Problem
 
 /// Converts an overlap policy of the API to the one that firings are stored with.
 pub fn stored_policy(policy: v1::OverlapPolicy) -> OverlapPolicy {
-    match policy {
-        v1::OverlapPolicy::Unspecified => OverlapPolicy::Unspecified,
-        v1::OverlapPolicy::Skip => OverlapPolicy::Skip,
-        v1::OverlapPolicy::BufferOne => OverlapPolicy::BufferOne,
-        v1::OverlapPolicy::Allow => OverlapPolicy::Allow,
-        v1::OverlapPolicy::CancelOther => OverlapPolicy::CancelOther,
-        v1::OverlapPolicy::TerminateOther => OverlapPolicy::TerminateOther,
-    }
+    OverlapPolicy::from_proto(policy).unwrap_or_default()
 }
 
 /// The mistake in a definition that will never fire. `None` if it will fire.

@@ -42,22 +42,6 @@ impl RunStatus {
             Self::Running | Self::Failing | Self::Cancelling | Self::Queued | Self::Compensating | Self::NeedsAttention => false,
         }
     }
-
-    /// The name of the status, for metrics and traces.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Failing => "failing",
-            Self::Cancelling => "cancelling",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
-            Self::Terminated => "terminated",
-            Self::Queued => "queued",
-            Self::Compensating => "compensating",
-            Self::NeedsAttention => "needs_attention",
-        }
-    }
 }
 
 /// What a scope is doing. A scope is the run, a group, a `for_each` or `repeat`, an item or an

@@ -7,13 +7,14 @@
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{RunHead, StepId, Timestamp};
+use quorus_node_request::wire::SameName;
 use quorus_proto::log;
 
 use super::{
     CodecError, decode, failure_from_proto, failure_to_proto,
     lifecycle::{
-        attention_from_proto, attention_to_proto, compensation_from_proto, compensation_to_proto, migrated_from_proto, migrated_to_proto,
-        optional_step, parent_from_proto, parent_to_proto, phase_from_proto, phase_to_proto, slot_from_proto, slot_to_proto,
+        attention_from_proto, attention_to_proto, compensation_from_proto, migrated_from_proto, migrated_to_proto, optional_step,
+        parent_from_proto, parent_to_proto, phase_from_proto, slot_from_proto, slot_to_proto,
     },
     principal_from_proto, principal_to_proto,
     repairs::{recorded_repair_from_proto, recorded_repair_to_proto},
@@ -52,7 +53,7 @@ pub fn encode_head(head: &RunHead, notes: HeadNotes) -> Bytes {
             .as_ref()
             .map(|(principal, reason)| log::Cancellation { principal: Some(principal_to_proto(principal)), reason: reason.clone() }),
         has_output: notes.has_output,
-        phase: phase_to_proto(head.phase).into(),
+        phase: head.phase.to_proto().into(),
         generation: head.generation,
         attentions: head.attentions,
         attention: head.attention.as_ref().map(attention_to_proto),
@@ -61,7 +62,7 @@ pub fn encode_head(head: &RunHead, notes: HeadNotes) -> Bytes {
             .as_ref()
             .map(|(principal, reason)| log::Pause { principal: Some(principal_to_proto(principal)), reason: reason.clone() }),
         cancel_compensates: head.cancel_compensates,
-        compensation: compensation_to_proto(head.compensation).into(),
+        compensation: head.compensation.to_proto().into(),
         compensation_deadline_ms: head.compensation_deadline.map(|time| time.0),
         rewinds_to: head.rewinds_to.as_ref().map(StepId::to_string).unwrap_or_default(),
         no_return: head.no_return,

@@ -23,59 +23,16 @@ pub(crate) fn uid_from_proto(bytes: &[u8]) -> Result<RunUid, CodecError> {
     RunUid::from_bytes(bytes).ok_or(CodecError::Length { what: "run uid", expected: 16, actual: bytes.len() })
 }
 
-pub(super) fn phase_to_proto(phase: Phase) -> log::Phase {
-    match phase {
-        Phase::Forward => log::Phase::Unspecified,
-        Phase::Closing => log::Phase::Closing,
-        Phase::Stopping => log::Phase::Stopping,
-        Phase::Observing => log::Phase::Observing,
-        Phase::Compensating => log::Phase::Compensating,
-        Phase::Compensated => log::Phase::Compensated,
-        Phase::Finally => log::Phase::Finally,
-        Phase::Rewinding => log::Phase::Rewinding,
-    }
-}
-
 pub(super) fn phase_from_proto(value: i32) -> Result<Phase, CodecError> {
-    Ok(match log::Phase::try_from(value).map_err(|_| CodecError::UnknownValue { what: "phase", value })? {
-        log::Phase::Unspecified => Phase::Forward,
-        log::Phase::Closing => Phase::Closing,
-        log::Phase::Stopping => Phase::Stopping,
-        log::Phase::Observing => Phase::Observing,
-        log::Phase::Compensating => Phase::Compensating,
-        log::Phase::Compensated => Phase::Compensated,
-        log::Phase::Finally => Phase::Finally,
-        log::Phase::Rewinding => Phase::Rewinding,
-    })
-}
-
-pub(super) fn repair_to_proto(repair: Repair) -> log::Repair {
-    repair.to_proto()
+    by_number::<log::Phase, _>("phase", value)
 }
 
 pub(super) fn repair_from_proto(value: i32) -> Result<Repair, CodecError> {
     by_number::<log::Repair, _>("repair", value)
 }
 
-pub(super) fn compensation_to_proto(compensation: Compensation) -> log::Compensation {
-    match compensation {
-        Compensation::None => log::Compensation::Unspecified,
-        Compensation::Running => log::Compensation::Running,
-        Compensation::Completed => log::Compensation::Completed,
-    }
-}
-
 pub(super) fn compensation_from_proto(value: i32) -> Result<Compensation, CodecError> {
-    match log::Compensation::try_from(value) {
-        Ok(log::Compensation::Unspecified) => Ok(Compensation::None),
-        Ok(log::Compensation::Running) => Ok(Compensation::Running),
-        Ok(log::Compensation::Completed) => Ok(Compensation::Completed),
-        Err(_) => Err(CodecError::UnknownValue { what: "compensation", value }),
-    }
-}
-
-pub(super) fn attention_cause_to_proto(cause: AttentionCause) -> log::AttentionCause {
-    cause.to_proto()
+    by_number::<log::Compensation, _>("compensation", value)
 }
 
 pub(super) fn attention_cause_from_proto(value: i32) -> Result<AttentionCause, CodecError> {
@@ -84,7 +41,7 @@ pub(super) fn attention_cause_from_proto(value: i32) -> Result<AttentionCause, C
 
 pub(super) fn attention_to_proto(attention: &Attention) -> log::Attention {
     log::Attention {
-        cause: attention_cause_to_proto(attention.cause).into(),
+        cause: attention.cause.to_proto().into(),
         step: attention.step.as_ref().map(StepId::to_string).unwrap_or_default(),
         failure: attention.failure.as_ref().map(failure_to_proto),
         since_ms: attention.since.0,
@@ -100,10 +57,6 @@ pub(super) fn attention_from_proto(proto: log::Attention) -> Result<Attention, C
     })
 }
 
-pub(super) fn slot_conflict_to_proto(on_conflict: OnConflict) -> log::SlotConflict {
-    on_conflict.to_proto()
-}
-
 pub(super) fn slot_conflict_from_proto(value: i32) -> Result<OnConflict, CodecError> {
     by_number::<log::SlotConflict, _>("slot conflict", value)
 }
@@ -112,7 +65,7 @@ pub(super) fn slot_to_proto(slot: &SlotState) -> log::SlotState {
     log::SlotState {
         key: slot.key.clone(),
         limit: slot.limit,
-        on_conflict: slot_conflict_to_proto(slot.on_conflict).into(),
+        on_conflict: slot.on_conflict.to_proto().into(),
         deadline_ms: slot.deadline.map(|time| time.0),
         granted: slot.granted,
         released: slot.released,
@@ -172,7 +125,7 @@ pub(super) fn approval_from_proto(proto: log::Approval) -> Result<Approval, Code
 }
 
 pub(super) fn scope_to_proto(scope: &ScopeState) -> log::ScopeState {
-    log::ScopeState { phase: phase_to_proto(scope.phase).into(), total: scope.total, failure: scope.failure.as_ref().map(failure_to_proto) }
+    log::ScopeState { phase: scope.phase.to_proto().into(), total: scope.total, failure: scope.failure.as_ref().map(failure_to_proto) }
 }
 
 pub(super) fn scope_from_proto(proto: log::ScopeState) -> Result<ScopeState, CodecError> {

@@ -48,7 +48,7 @@ pub(crate) use lifecycle::{uid_from_proto, uid_to_proto};
 pub(crate) use named::encode_named;
 pub use named::{decode_named, decode_record, encode_record};
 pub use status::{
-    outcome_kind_from_proto, outcome_kind_to_proto, run_status_from_proto, run_status_to_proto, skip_cause_from_proto, skip_cause_to_proto,
+    outcome_kind_from_proto, run_status_from_proto, run_status_to_proto, skip_cause_from_proto, skip_cause_to_proto,
     step_status_from_proto, step_status_to_proto,
 };
 pub(crate) use step::encode_kept_step;

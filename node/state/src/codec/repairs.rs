@@ -1,11 +1,12 @@
 //! Converts the repairs that the head of a run keeps.
 
 use quorus_engine::{FailureKey, RecordedRepair, StepId, Timestamp};
+use quorus_node_request::wire::SameName;
 use quorus_proto::log;
 
 use super::{
     CodecError,
-    lifecycle::{optional_step, repair_from_proto, repair_to_proto},
+    lifecycle::{optional_step, repair_from_proto},
 };
 
 pub(super) fn failure_key_to_proto(key: &FailureKey) -> log::FailureKey {
@@ -18,7 +19,7 @@ pub(super) fn failure_key_from_proto(proto: log::FailureKey) -> FailureKey {
 
 pub(super) fn recorded_repair_to_proto(repair: &RecordedRepair) -> log::RecordedRepair {
     log::RecordedRepair {
-        repair: repair_to_proto(repair.repair).into(),
+        repair: repair.repair.to_proto().into(),
         step: repair.step.as_ref().map(StepId::to_string).unwrap_or_default(),
         failure: Some(failure_key_to_proto(&repair.failure)),
         by: repair.by.clone(),

@@ -37,18 +37,13 @@ pub fn skip_cause_from_proto(value: i32) -> Result<Option<SkipCause>, CodecError
     Ok(SkipCause::from_proto(cause))
 }
 
-/// Returns the stored number for a kind of outcome.
-pub fn outcome_kind_to_proto(kind: OutcomeKind) -> log::OutcomeKind {
-    kind.to_proto()
-}
-
 /// Returns the kind of outcome by its stored number.
 pub fn outcome_kind_from_proto(value: i32) -> Result<OutcomeKind, CodecError> {
     by_number::<log::OutcomeKind, _>("outcome kind", value)
 }
 
-/// Returns the value with a stored number. Fails for 0, and for a number that this version does not
-/// know.
+/// Returns the value with a stored number. Fails for a number that this version does not know, and for
+/// 0 unless that stands for a value.
 pub(super) fn by_number<M: TryFrom<i32>, T: SameName<M>>(what: &'static str, value: i32) -> Result<T, CodecError> {
     M::try_from(value).ok().and_then(T::from_proto).ok_or(CodecError::UnknownValue { what, value })
 }

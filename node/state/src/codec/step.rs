@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{Lease, Millis, RecordedOutcome, StepState, TimedOutAttempt, Timestamp, Token};
+use quorus_node_request::wire::SameName;
 use quorus_proto::log;
 
 use super::{
     CodecError, decode, failure_from_proto,
     lifecycle::{approval_from_proto, approval_to_proto, child_from_proto, child_to_proto, scope_from_proto, scope_to_proto},
-    outcome_kind_from_proto, outcome_kind_to_proto, payload_from_proto, skip_cause_from_proto, skip_cause_to_proto, step_status_from_proto,
-    step_status_to_proto,
+    outcome_kind_from_proto, payload_from_proto, skip_cause_from_proto, skip_cause_to_proto, step_status_from_proto, step_status_to_proto,
     usage::{step_usage_from_proto, step_usage_to_proto},
     value::{ValueAt, failure_into_proto, payload_into_proto, worker_into_proto},
     worker_from_proto,
@@ -169,7 +169,7 @@ fn lease_from_proto(proto: log::Lease) -> Lease {
 }
 
 fn recorded_outcome_to_proto(outcome: &RecordedOutcome) -> log::RecordedOutcome {
-    log::RecordedOutcome { attempt: outcome.attempt, token: outcome.token.0, kind: outcome_kind_to_proto(outcome.kind).into() }
+    log::RecordedOutcome { attempt: outcome.attempt, token: outcome.token.0, kind: outcome.kind.to_proto().into() }
 }
 
 fn recorded_outcome_from_proto(proto: log::RecordedOutcome) -> Result<RecordedOutcome, CodecError> {

@@ -91,13 +91,8 @@ pub fn failure_from_proto(proto: log::Failure) -> Failure {
 
 /// Converts a principal to its protobuf message.
 pub fn principal_to_proto(principal: &Principal) -> log::Principal {
-    log::Principal {
-        subject: principal.subject.clone(),
-        roles: principal.roles.clone(),
-        issuer: principal.issuer.clone(),
-        verified: principal.verified,
-        poster: principal.poster.clone(),
-    }
+    let Principal { subject, roles, issuer, verified, poster } = principal.clone();
+    log::Principal { subject, roles, issuer, verified, poster }
 }
 
 /// Converts a protobuf message to a principal.

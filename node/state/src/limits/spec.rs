@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{ATTEMPTS_UNIT, Budget, BudgetPer, Millis, Timestamp};
+use quorus_node_request::wire::SameName;
 use quorus_proto::v1::{self, limit_spec::Target};
 
 use super::{LimitRef, Meter, MeterOwner};
@@ -227,12 +228,7 @@ impl LimitSpec {
 }
 
 fn budget_to_proto(budget: &Budget) -> v1::Budget {
-    let per = match budget.per {
-        BudgetPer::Run => v1::BudgetPer::Run,
-        BudgetPer::Hour => v1::BudgetPer::Hour,
-        BudgetPer::Day => v1::BudgetPer::Day,
-        BudgetPer::Month => v1::BudgetPer::Month,
-    };
+    let per: v1::BudgetPer = budget.per.to_proto();
     let on_exceeded = if budget.fail { v1::budget::OnExceeded::Fail } else { v1::budget::OnExceeded::Pause };
     v1::Budget { unit: budget.unit.clone(), limit: budget.limit, per: per.into(), on_exceeded: on_exceeded.into() }
 }
@@ -247,12 +243,7 @@ fn budget_from_proto(proto: v1::Budget) -> Result<Budget, CodecError> {
 }
 
 fn per(value: i32) -> Option<BudgetPer> {
-    Some(match v1::BudgetPer::try_from(value).ok()? {
-        v1::BudgetPer::Unspecified | v1::BudgetPer::Run => BudgetPer::Run,
-        v1::BudgetPer::Hour => BudgetPer::Hour,
-        v1::BudgetPer::Day => BudgetPer::Day,
-        v1::BudgetPer::Month => BudgetPer::Month,
-    })
+    v1::BudgetPer::try_from(value).ok().map(|per| BudgetPer::from_proto(per).unwrap_or(BudgetPer::Run))
 }
 
 fn millis(duration: Option<prost_types::Duration>) -> Option<Millis> {

@@ -1,6 +1,6 @@
-//! The names that the API has for kinds, roles, outcomes and causes. A text field compares equal to the value that it names.
+//! The names that the API has for kinds, roles, statuses, outcomes and causes. A text field compares equal to the value that it names.
 
-use crate::{AttentionCause, OutcomeKind, Phase, PolicyMode, PolicyVerdict, Repair, SkipCause};
+use crate::{AttentionCause, OutcomeKind, Phase, PolicyMode, PolicyVerdict, Repair, RunStatus, SkipCause, StepStatus};
 
 macro_rules! names {
     (#[$doc:meta] pub enum $type:ident: $($variant:ident = $name:literal,)+) => {
@@ -49,6 +49,17 @@ names! {
     pub enum DeadLetterCause:
     Hold = "hold", NoReturn = "no_return", CompensationFailed = "compensation_failed", CompensationTimeout = "compensation_timeout",
     ItemFailed = "item_failed",
+}
+// Metrics and traces use these.
+names! { RunStatus:
+    Running = "running", Failing = "failing", Cancelling = "cancelling", Succeeded = "succeeded", Failed = "failed",
+    Cancelled = "cancelled", Terminated = "terminated", Queued = "queued", Compensating = "compensating",
+    NeedsAttention = "needs_attention",
+}
+// Expressions and messages use these.
+names! { StepStatus:
+    Pending = "pending", Queued = "queued", Leased = "leased", Waiting = "waiting", BackingOff = "backing_off", Succeeded = "succeeded",
+    Failed = "failed", Skipped = "skipped", Cancelled = "cancelled", Running = "running", Awaiting = "awaiting",
 }
 names! { AttentionCause:
     Hold = "hold", NoReturn = "point_of_no_return", CompensationFailed = "compensation_failed",

@@ -48,21 +48,4 @@ impl StepStatus {
             Self::Pending | Self::Succeeded | Self::Failed | Self::Skipped | Self::Cancelled => false,
         }
     }
-
-    /// The name of the status that expressions and messages use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Queued => "queued",
-            Self::Leased => "leased",
-            Self::Waiting => "waiting",
-            Self::BackingOff => "backing_off",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Skipped => "skipped",
-            Self::Cancelled => "cancelled",
-            Self::Running => "running",
-            Self::Awaiting => "awaiting",
-        }
-    }
 }

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use quorus_engine::{EventKind, NoteKind, StepId, Timestamp};
+use quorus_node_request::wire::SameName;
 use quorus_proto::log::{self, event::Kind};
 
 use crate::codec::{
     failure_to_proto, info_to_proto,
-    lifecycle::{approval_to_proto, attention_cause_to_proto, phase_to_proto, repair_to_proto, slot_conflict_to_proto, uid_to_proto},
+    lifecycle::{approval_to_proto, uid_to_proto},
     outcome::outcome_to_proto,
     payload_to_proto, principal_to_proto, run_status_to_proto, skip_cause_to_proto, step_status_to_proto, worker_to_proto,
 };
@@ -97,7 +98,7 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         }),
         EventKind::PhaseChanged { scope, phase, failure, deadline } => Kind::PhaseChanged(log::PhaseChanged {
             scope: optional_text(scope),
-            phase: phase_to_proto(*phase).into(),
+            phase: phase.to_proto().into(),
             failure: failure.as_ref().map(failure_to_proto),
             deadline_ms: millis(deadline),
         }),
@@ -163,7 +164,7 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::SlotRequested { key, limit, on_conflict, deadline } => Kind::SlotRequested(log::SlotRequested {
             key: key.clone(),
             limit: *limit,
-            on_conflict: slot_conflict_to_proto(*on_conflict).into(),
+            on_conflict: on_conflict.to_proto().into(),
             deadline_ms: millis(deadline),
         }),
         EventKind::SlotGranted => Kind::SlotGranted(log::SlotGranted {}),
@@ -177,13 +178,13 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::NoReturnBound { step } => Kind::NoReturnBound(log::NoReturnBound { step: text(step) }),
         EventKind::NoReturnLifted { step } => Kind::NoReturnLifted(log::NoReturnLifted { step: text(step) }),
         EventKind::AttentionRequested { cause, step, failure, amends } => Kind::AttentionRequested(log::AttentionRequested {
-            cause: attention_cause_to_proto(*cause).into(),
+            cause: cause.to_proto().into(),
             step: optional_text(step),
             failure: failure.as_ref().map(failure_to_proto),
             amends: *amends,
         }),
         EventKind::Repaired { repair, step, principal, reason, overrides, addresses } => Kind::Repaired(log::Repaired {
-            repair: repair_to_proto(*repair).into(),
+            repair: repair.to_proto().into(),
             step: optional_text(step),
             principal: Some(principal_to_proto(principal)),
             reason: reason.clone(),
@@ -191,7 +192,7 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             addresses: addresses.as_deref().map(crate::codec::repairs::failure_key_to_proto),
         }),
         EventKind::RunReopened { phase, deadline, notify } => Kind::RunReopened(log::RunReopened {
-            phase: phase_to_proto(*phase).into(),
+            phase: phase.to_proto().into(),
             deadline_ms: millis(deadline),
             notify: optional_text(notify),
         }),
