@@ -168,7 +168,7 @@ pub(super) async fn read_target(request: Request<Body>, place: Place) -> Result<
         _ => Status::out_of_range(format!("the request is longer than {MESSAGE_BYTES_MAX} bytes, or broke off")),
     };
     let bytes = axum::body::to_bytes(axum::body::Body::new(body), MESSAGE_BYTES_MAX + FRAME_HEAD).await.map_err(unread)?;
-    let malformed = || errors::invalid(vec![("request".into(), "is not one message".into())]);
+    let malformed = || errors::invalid_field("request", "is not one message");
     let target = target::of(place, message(&bytes).ok_or_else(malformed)?).map_err(|_| malformed())?;
     Ok((Request::from_parts(head, Body::new(axum::body::Body::from(bytes))), target))
 }

@@ -11,7 +11,7 @@ use quorus_language::json;
 use quorus_node_access::browser::{Sender, is_looked_up, sender};
 use quorus_node_base::{aside, config::HttpApiMode, connection::ConnectedPeer, net::charset};
 use quorus_node_request::costly::turns_of;
-use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, errors::reason};
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, errors::invalid_field, errors::reason};
 use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
 use quorus_text::cut;
 use tonic::{
@@ -66,7 +66,7 @@ pub(super) fn method(head: &Parts) -> Result<MethodDescriptor, Refusal> {
         return Err(errors::status(Code::NotFound, UNKNOWN_METHOD, format!("there is no method {}; {hint}", cut(path, 100))).into());
     };
     if head.method != Method::POST {
-        return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, invalid("request", "must be a POST, also if it only reads")));
+        return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, invalid_field("request", "must be a POST, also if it only reads")));
     }
     Ok(method.clone())
 }
@@ -74,18 +74,18 @@ pub(super) fn method(head: &Parts) -> Result<MethodDescriptor, Refusal> {
 /// Reads the body, and builds the request for the services.
 pub(super) async fn convert(method: &MethodDescriptor, head: Parts, body: Body) -> Result<Request<DynamicMessage>, Refusal> {
     if head.uri.query().is_some_and(|query| !query.is_empty()) {
-        return Err(invalid("request", "has a query in its URL; give all fields in the body").into());
+        return Err(invalid_field("request", "has a query in its URL; give all fields in the body").into());
     }
     // Browsers send this type to another site only after that site has agreed.
     let content_type = text(&head.headers, "content-type");
     if charset::media_type(&content_type) != "application/json" {
-        let wrong = invalid("Content-Type", "must be application/json; curl sets it with --json");
+        let wrong = invalid_field("Content-Type", "must be application/json; curl sets it with --json");
         return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, wrong));
     }
     if head.headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
         return Err(Refusal::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            invalid("Content-Encoding", "is not supported; send the body as it is"),
+            invalid_field("Content-Encoding", "is not supported; send the body as it is"),
         ));
     }
     let bytes = to_bytes(body, MESSAGE_BYTES_MAX).await.map_err(|_| {
@@ -94,8 +94,8 @@ pub(super) async fn convert(method: &MethodDescriptor, head: Parts, body: Body) 
     })?;
     let (is_small, input) = (bytes.len() <= INLINE_BYTES, method.input());
     let read = move || {
-        let text = charset::json_text(&content_type, &bytes).map_err(|why| invalid("request", &why))?;
-        json::read(&input, if text.is_empty() { "{}" } else { &text }).map_err(|mistake| invalid(&mistake.field, &mistake.description))
+        let text = charset::json_text(&content_type, &bytes).map_err(|why| invalid_field("request", why))?;
+        json::read(&input, if text.is_empty() { "{}" } else { &text }).map_err(|mistake| invalid_field(&mistake.field, mistake.description))
     };
     let message = match turns_of(method.name()).or((!is_small).then_some(&aside::READS)) {
         Some(turns) => turns.run(async { read() }).await,
@@ -116,8 +116,9 @@ fn with_metadata<M>(message: M, head: &Parts) -> Result<Request<M>, Status> {
     }
     if !timeout.is_empty() {
         let timeout = quorus_language::parse_duration(&timeout).ok().and_then(|timeout| Duration::try_from(timeout).ok());
-        let timeout =
-            timeout.filter(|timeout| !timeout.is_zero()).ok_or_else(|| invalid("Quorus-Timeout", "must be a duration such as 30s"))?;
+        let timeout = timeout
+            .filter(|timeout| !timeout.is_zero())
+            .ok_or_else(|| invalid_field("Quorus-Timeout", "must be a duration such as 30s"))?;
         request.set_timeout(timeout.min(LONG_TIMEOUT));
     }
     Ok(request)
@@ -126,10 +127,6 @@ fn with_metadata<M>(message: M, head: &Parts) -> Result<Request<M>, Status> {
 /// The value of a header. Empty if there is none.
 fn text(headers: &HeaderMap, name: &str) -> String {
     headers.get(name).map(charset::header).unwrap_or_default()
-}
-
-fn invalid(field: &str, description: &str) -> Status {
-    errors::invalid(vec![(field.to_owned(), description.to_owned())])
 }
 
 #[cfg(test)]

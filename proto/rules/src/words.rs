@@ -9,6 +9,11 @@ pub fn cut(text: &str, max: usize) -> String {
     }
 }
 
+/// A field and what is wrong with it, unless it is `ok`.
+pub fn violation(ok: bool, field: &str, what: &str) -> Option<(String, String)> {
+    (!ok).then(|| (field.to_owned(), what.to_owned()))
+}
+
 /// A number with a noun, for example `1 step` or `2 steps`.
 pub fn plural(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -42,17 +42,11 @@ impl BackupService for Api {
         let _permit = self.context.admission.change()?;
         let copy_every = duration(copy_every, COPY_EVERY, "copy_every")?;
         let keep = duration(keep, KEEP, "keep")?;
-        if copy_every < COPY_EVERY_MIN {
-            return Err(errors::invalid(vec![("copy_every".into(), "is less than a minute".into())]));
-        }
-        if keep < copy_every {
-            return Err(errors::invalid(vec![("keep".into(), "is less than the time between two copies".into())]));
-        }
+        errors::must(copy_every >= COPY_EVERY_MIN, "copy_every", "is less than a minute")?;
+        errors::must(keep >= copy_every, "keep", "is less than the time between two copies")?;
         self.context.port.read_barrier().await?;
         let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        if cluster.format < Format::V3 {
-            return Err(errors::format_not_active("clusters can be backed up", Format::V3, cluster.format));
-        }
+        errors::check_format("clusters can be backed up", Format::V3, cluster.format)?;
         let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
         let archive = self.context.storages.open(&to).map_err(unusable)?;
         if let Some(folder) = data_folder_at(&to) {
@@ -115,10 +109,7 @@ impl BackupService for Api {
             url = self.context.system.backup().map(|backup| backup.to).unwrap_or_default();
         }
         if url.is_empty() {
-            return Err(errors::invalid(vec![(
-                "url".into(),
-                "is required, because this cluster has no backup: `quorus backup list URL`".into(),
-            )]));
+            return Err(errors::invalid_field("url", "is required, because this cluster has no backup: `quorus backup list URL`"));
         }
         let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
         let archive = self.context.storages.open(&url).map_err(unusable)?;
@@ -160,7 +151,7 @@ impl Api {
 /// Reads a duration of a request.
 fn duration(given: Option<prost_types::Duration>, default: Duration, field: &str) -> Result<Duration, Status> {
     let Some(given) = given else { return Ok(default) };
-    Duration::try_from(given).map_err(|_| errors::invalid(vec![(field.to_owned(), "is negative".into())]))
+    Duration::try_from(given).map_err(|_| errors::invalid_field(field, "is negative"))
 }
 
 /// An entry for each shard of each copy. The shards of a copy stay together, although around a split two groups have copies of a

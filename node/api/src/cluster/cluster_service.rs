@@ -189,9 +189,7 @@ impl ClusterService for Api {
         let request_context = RequestContext::of(&request);
         let v1::SetStrictRulesRequest { strict, reason, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
-        if reason.trim().is_empty() {
-            return Err(errors::invalid(vec![("reason".into(), "is required: others will want to know why".into())]));
-        }
+        errors::must(!reason.trim().is_empty(), "reason", "is required: others will want to know why")?;
         quorus_node_service::system::change::require_format(&self.context, Format::V5, "the rules can be changed").await?;
         let principal = Some(quorus_node_state::codec::principal_to_proto(&from_proto::principal(principal)));
         let command = SystemCommand::SetStrictRules(quorus_proto::log::SetStrictRules { strict, principal, reason });
@@ -207,14 +205,10 @@ impl ClusterService for Api {
         let request_context = RequestContext::of(&request);
         let v1::SetUnverifiedApprovalsRequest { allow, reason, principal } = request.into_inner();
         let _permit = context.admission.change()?;
-        if reason.trim().is_empty() {
-            return Err(errors::invalid(vec![("reason".into(), "is required: others will want to know why".into())]));
-        }
+        errors::must(!reason.trim().is_empty(), "reason", "is required: others will want to know why")?;
         context.port.read_barrier().await?;
         let active = context.system.format();
-        if active < Format::V2 {
-            return Err(errors::format_not_active("unverified approvals can be changed", Format::V2, active));
-        }
+        errors::check_format("unverified approvals can be changed", Format::V2, active)?;
         node_change::check_reason(context, &reason)?;
         let command = SystemCommand::SetUnverifiedApprovals { allow, principal: from_proto::principal(principal), reason };
         match context.port.propose_for(&request_context, &command).await? {

@@ -28,7 +28,7 @@ impl Api {
             NodeChange::Drain => NodeState::Drained { boot_id: context.planner.boot_id(node).unwrap_or(0) },
             NodeChange::Undrain | NodeChange::Keep => NodeState::Active,
             NodeChange::Remove | NodeChange::Replace => NodeState::Removing,
-            NodeChange::Unspecified => return Err(errors::invalid(vec![("change".into(), "is required".into())])),
+            NodeChange::Unspecified => return Err(errors::invalid_field("change", "is required")),
         };
         let now = cluster.state_of(node);
         // `undrain` ends only a drain, and `keep` only a removal. For a node in any other state they change
@@ -101,15 +101,12 @@ pub(super) fn check_reason(context: &ServiceContext, text: &str) -> Result<(), S
         return Ok(());
     }
     let what = "has more than 2 MiB together with the stored reasons of nodes and unverified approvals; use at most 4096 characters";
-    Err(errors::invalid(vec![("reason".into(), what.into())]))
+    Err(errors::invalid_field("reason", what))
 }
 
 /// Refuses a change that older formats can't store.
 fn needs_format_3(cluster: &ClusterInfo) -> Result<(), Status> {
-    if cluster.format >= Format::V3 {
-        return Ok(());
-    }
-    Err(errors::format_not_active("nodes and regions can be changed", Format::V3, cluster.format))
+    errors::check_format("nodes and regions can be changed", Format::V3, cluster.format)
 }
 
 fn refused(refusal: &Refusal) -> Status {

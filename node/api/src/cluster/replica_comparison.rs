@@ -27,9 +27,7 @@ pub(crate) async fn answer(
 ) -> Result<v1::CompareReplicasResponse, Status> {
     let v1::CompareReplicasRequest { shard, index } = request;
     let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-    if shard > cluster.shard_count {
-        return Err(errors::invalid(vec![("shard".into(), format!("the cluster has {} shards", cluster.shard_count))]));
-    }
+    errors::must(shard <= cluster.shard_count, "shard", &format!("the cluster has {} shards", cluster.shard_count))?;
     if index > 0 {
         return Ok(v1::CompareReplicasResponse { index, replicas: vec![own_digest(context, shard, index).await?] });
     }

@@ -22,7 +22,7 @@ impl ConcurrencyService for Api {
         let after = match page_token.split_once('\n') {
             Some((workflow, key)) => Some(SlotKey { namespace: namespace.clone(), workflow: workflow.to_owned(), key: key.to_owned() }),
             None if page_token.is_empty() || skipped > 0 => None,
-            None => return Err(errors::invalid(vec![("page_token".into(), "is not one that a list returned".into())])),
+            None => return Err(errors::invalid_field("page_token", "is not one that a list returned")),
         };
         let limit = limits::page_size(page_size);
         let system = &self.context.system;

@@ -85,7 +85,7 @@ impl Kind for v1::Limit {
 }
 
 fn stored(limit: v1::Limit) -> Result<LimitSpec, Status> {
-    LimitSpec::from_proto(limit).map_err(|error| errors::invalid(vec![("limit".into(), error.to_string())]))
+    LimitSpec::from_proto(limit).map_err(|error| errors::invalid_field("limit", error.to_string()))
 }
 
 #[quorus_macros::service]

@@ -89,9 +89,7 @@ impl Api {
         reason: String,
     ) -> Result<bool, Status> {
         let _permit = self.context.admission.change()?;
-        if !limits::is_name(&queue) {
-            return Err(errors::invalid(vec![("queue".into(), limits::NAME_RULE.into())]));
-        }
+        errors::must(limits::is_name(&queue), "queue", limits::NAME_RULE)?;
         limits::check_reason(&reason)?;
         let command = FlowCommand::SetQueuePaused { queue, on, principal: from_proto::principal(principal), reason };
         Ok(change_flow(&self.context, request_context, command).await?.changed)

@@ -63,9 +63,7 @@ impl Api {
         reason: String,
     ) -> Result<bool, Status> {
         let _permit = self.context.admission.change()?;
-        if worker.is_empty() || worker.len() > limits::NAME_CHARS_MAX {
-            return Err(errors::invalid(vec![("name".into(), "is required, at most 200 characters".into())]));
-        }
+        errors::must(!worker.is_empty() && worker.len() <= limits::NAME_CHARS_MAX, "name", "is required, at most 200 characters")?;
         limits::check_reason(&reason)?;
         let command = FlowCommand::SetWorkerDrained { worker, on, principal: from_proto::principal(principal), reason };
         Ok(change_flow(&self.context, request_context, command).await?.changed)

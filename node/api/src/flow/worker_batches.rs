@@ -24,7 +24,7 @@ type Item = Result<WorkResponse, Status>;
 /// Passes the message of a request to `handle`, or each message of its batch. Stops at one that is not allowed.
 pub(super) fn unpack(request: WorkRequest, mut handle: impl FnMut(work_request::Message)) -> Result<(), Status> {
     use work_request::Message;
-    let refused = |why: &str| Err(errors::invalid(vec![("message".into(), why.to_owned())]));
+    let refused = |why: &str| Err(errors::invalid_field("message", why));
     let mut pass_on = |request: WorkRequest| match request.message {
         Some(Message::Register(_)) | None => refused("is missing, or registers a second time"),
         Some(Message::Batch(_)) => refused("is a batch inside of a batch"),

@@ -52,7 +52,7 @@ impl WorkerService for Workers {
         let mut requests = request.into_inner();
         let first = requests.message().await.map_err(unreadable)?.and_then(|request| request.message);
         let Some(work_request::Message::Register(mut register)) = first else {
-            return Err(errors::invalid(vec![("register".into(), "must be the first message of the stream".into())]));
+            return Err(errors::invalid_field("register", "must be the first message of the stream"));
         };
         check(&register)?;
         bind(&mut register)?;
@@ -107,7 +107,7 @@ fn unreadable(status: Status) -> Status {
             );
             errors::status(Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE, message)
         }
-        Code::Internal => errors::invalid(vec![("message".into(), format!("can't be read: {}", status.message()))]),
+        Code::Internal => errors::invalid_field("message", format!("can't be read: {}", status.message())),
         _ => status,
     }
 }
@@ -144,11 +144,7 @@ fn bind(register: &mut RegisterWorker) -> Result<(), Status> {
 
 fn check(register: &RegisterWorker) -> Result<(), Status> {
     let mut violations = Vec::new();
-    let mut must = |ok: bool, field: &str, what: &str| {
-        if !ok {
-            violations.push((format!("register.{field}"), what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: &str, what: &str| violations.extend(errors::violation(ok, &format!("register.{field}"), what));
     must(!register.name.is_empty() && register.name.len() <= limits::NAME_CHARS_MAX, "name", "is required, at most 200 characters");
     must(
         !register.incarnation.is_empty() && register.incarnation.len() <= limits::NAME_CHARS_MAX,

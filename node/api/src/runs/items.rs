@@ -35,7 +35,7 @@ pub(crate) fn page(
     let container = StepId::from(message.step.as_str());
     match plan.planned(&container).map(|step| &step.kind) {
         Some(PlannedKind::ForEach(_) | PlannedKind::Repeat(_)) if container.as_item().is_none() => {}
-        Some(_) => return Err(errors::invalid(vec![("step".to_owned(), "has no items: it is no `for_each` and no `repeat`".to_owned())])),
+        Some(_) => return Err(errors::invalid_field("step", "has no items: it is no `for_each` and no `repeat`")),
         None => return Err(run_error(namespace, run_id, &Refusal::Rejected(Rejection::UnknownStep(container)))),
     }
     let found = store.items(uid, &container, from, limits::page_size(message.page_size)).map_err(|error| errors::internal(&error))?;

@@ -113,7 +113,7 @@ impl RunService for Api {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let message = request.into_inner();
-        let unknown = || errors::invalid(vec![("reference".into(), "is not a reference from a response".into())]);
+        let unknown = || errors::invalid_field("reference", "is not a reference from a response");
         let reference = Reference::parse(&message.reference).ok_or_else(unknown)?;
         let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(reference.namespace, reference.run_id)?;

@@ -54,7 +54,7 @@ impl<'a> Wait<'a> {
         dry_run: bool,
     ) -> Result<Option<Self>, Status> {
         let Some(wait) = message.wait else { return Ok(None) };
-        let wait = Duration::try_from(wait).map_err(|_| errors::invalid(vec![("wait".into(), "is negative".into())]))?;
+        let wait = Duration::try_from(wait).map_err(|_| errors::invalid_field("wait", "is negative"))?;
         if wait.is_zero() || message.input.as_ref().is_some_and(|input| input.data.len() > INPUT_BYTES_MAX) {
             return Ok(None);
         }

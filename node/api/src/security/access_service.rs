@@ -151,10 +151,7 @@ impl AccessService for Api {
         limits::check_reason(&reason)?;
         let _permit = self.context.admission.change()?;
         if !api_key::is_id(&credential) {
-            return Err(errors::invalid(vec![(
-                "credential".into(),
-                "has 16 hexadecimal digits, as `quorus auth keys list` shows them".into(),
-            )]));
+            return Err(errors::invalid_field("credential", "has 16 hexadecimal digits, as `quorus auth keys list` shows them"));
         }
         // A read barrier comes first, because the key may have been made on another node a moment ago.
         self.context.port.read_barrier().await?;
@@ -285,11 +282,7 @@ fn field_of_format_4(issuer: &v1::TokenIssuer) -> Option<&'static str> {
 /// Refuses the definition of an API key if it has mistakes.
 fn check_key(key: &v1::AccessKey, hash: &[u8], expires: i64, now: Timestamp) -> Result<(), Status> {
     let mut violations = Vec::new();
-    let mut must = |ok: bool, field: &str, what: &str| {
-        if !ok {
-            violations.push((field.to_owned(), what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: &str, what: &str| violations.extend(errors::violation(ok, field, what));
     must(api_key::is_id(&key.id), "key.id", "has 16 hexadecimal digits");
     must(hash.len() == 32, "hash", "is a SHA-256, which has 32 bytes");
     must(!key.owner.is_empty() && key.owner.len() <= 200, "key.owner", "is required, at most 200 characters");
@@ -339,10 +332,10 @@ fn needed(verb: &str) -> Result<(Permission, Place), Status> {
         quorus_node_access::methods().find(|(method, _)| method.rsplit('/').next().is_some_and(|name| name.eq_ignore_ascii_case(verb)));
     match method {
         Some((_, Needs::Permission(permission, place))) => Ok((permission, place)),
-        Some(_) => Err(errors::invalid(vec![("verb".into(), "needs no permission".into())])),
+        Some(_) => Err(errors::invalid_field("verb", "needs no permission")),
         None => {
             let known: Vec<_> = Permission::ALL.iter().map(|permission| permission.name()).collect();
-            Err(errors::invalid(vec![("verb".into(), format!("is neither a method nor one of {}", known.join(", ")))]))
+            Err(errors::invalid_field("verb", format!("is neither a method nor one of {}", known.join(", "))))
         }
     }
 }

@@ -80,7 +80,7 @@ impl Api {
         let refused = |error| refusal(self.context.node_id, error);
         if trust.has_root_key() {
             let message = "the key of the root is not lost, because this node has it: leave lost_key (--lost-key) out";
-            return Err(errors::invalid(vec![("lost_key".into(), message.into())]));
+            return Err(errors::invalid_field("lost_key", message));
         }
         if self.is_replaced(cluster, newest) {
             return Err(unfinished("an intermediate CA is being replaced, and the root can only be replaced after that"));

@@ -53,8 +53,8 @@ impl TrustService for Api {
     async fn set_security(&self, request: Request<v1::SetSecurityRequest>) -> Reply<v1::SetSecurityResponse> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
-        let security = Security::from_proto(request.into_inner().security())
-            .ok_or_else(|| errors::invalid(vec![("security".into(), "is required".into())]))?;
+        let security =
+            Security::from_proto(request.into_inner().security()).ok_or_else(|| errors::invalid_field("security", "is required"))?;
         let cluster = self.latest().await?;
         if security > Security::Open {
             refuse_uncertified(&cluster)?;
@@ -87,11 +87,9 @@ impl TrustService for Api {
         let valid_for = match valid_for.map(Duration::try_from) {
             None => TOKEN_VALID_FOR,
             Some(Ok(valid_for)) if !valid_for.is_zero() && valid_for <= TOKEN_VALID_FOR_MAX => valid_for,
-            Some(_) => return Err(errors::invalid(vec![("valid_for".into(), "must be more than 0, and at most a day".into())])),
+            Some(_) => return Err(errors::invalid_field("valid_for", "must be more than 0, and at most a day")),
         };
-        if uses > TOKEN_USES_MAX {
-            return Err(errors::invalid(vec![("uses".into(), format!("must be at most {TOKEN_USES_MAX}"))]));
-        }
+        errors::must(uses <= TOKEN_USES_MAX, "uses", &format!("must be at most {TOKEN_USES_MAX}"))?;
         let cluster = self.latest().await?;
         let root = self.context.trust.root().filter(|_| !cluster.trust.issuers.is_empty()).ok_or_else(no_issuer)?;
         let token = JoinToken::new(root);
@@ -131,10 +129,8 @@ impl Api {
     pub(crate) async fn latest(&self) -> Result<std::sync::Arc<ClusterInfo>, Status> {
         self.context.port.read_barrier().await?;
         let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        if cluster.format >= Format::V3 {
-            return Ok(cluster);
-        }
-        Err(errors::format_not_active("connections can be encrypted", Format::V3, cluster.format))
+        errors::check_format("connections can be encrypted", Format::V3, cluster.format)?;
+        Ok(cluster)
     }
 
     pub(crate) async fn change_trust(&self, request_context: &RequestContext, change: TrustChange) -> Result<bool, Status> {

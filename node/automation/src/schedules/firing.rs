@@ -140,7 +140,7 @@ pub(crate) fn comes_back(status: &Status) -> bool {
 
 /// The request to start a firing's run. It is the same on every node, and each time.
 fn request(key: &ScheduleKey, definition: &Definition, state: &StoredSchedule, firing: &Firing) -> Result<StartRun, Status> {
-    let input = input(key, definition, firing).map_err(|error| errors::invalid(vec![("spec.run.input".into(), error)]))?;
+    let input = input(key, definition, firing).map_err(|error| errors::invalid_field("spec.run.input", error))?;
     let mut labels = definition.run.labels.clone();
     labels.insert(labels::SCHEDULE.to_owned(), key.name.clone());
     labels.extend(backfill::of_run(&key.name, &firing.run_id).map(|id| (labels::BACKFILL.to_owned(), id.to_owned())));

@@ -265,13 +265,9 @@ impl Registrar {
     pub async fn add(&self, request: JoinRequest, peer: &ConnectedPeer) -> Result<JoinResponse, Status> {
         let JoinRequest { address, incarnation, formats, labels, has_joined, token } = request;
         let labels = labels.into_iter().collect();
-        let violation = |field: &str, what: &str| errors::invalid(vec![(field.to_owned(), what.to_owned())]);
-        if incarnation.is_empty() {
-            return Err(violation("incarnation", "is required"));
-        }
-        if quorus_node_base::config::value::host_port(&address).is_err() {
-            return Err(violation("address", "must be a host and a port where others reach the node"));
-        }
+        errors::must(!incarnation.is_empty(), "incarnation", "is required")?;
+        let is_address = quorus_node_base::config::value::host_port(&address).is_ok();
+        errors::must(is_address, "address", "must be a host and a port where others reach the node")?;
         self.port.read_barrier().await?;
         let cluster = self.system.cluster().ok_or_else(|| errors::no_leader(0))?;
         let member = cluster.nodes.iter().find(|(_, info)| info.incarnation == incarnation).map(|(node, _)| *node);
@@ -280,9 +276,7 @@ impl Registrar {
             return Ok(JoinResponse { cluster_id: cluster.cluster_id.clone(), ..JoinResponse::default() });
         }
         let refused = |reason, message: String| errors::status(Code::FailedPrecondition, reason, message);
-        if cluster.format < Format::V3 {
-            return Err(errors::format_not_active("nodes can join", Format::V3, cluster.format));
-        }
+        errors::check_format("nodes can join", Format::V3, cluster.format)?;
         if !formats.contains(&cluster.format.number()) {
             let message = format!("the cluster uses {}, which this quorusd can't read: start a newer one", cluster.format);
             return Err(refused(reason::FORMAT_NOT_ACTIVE, message));

@@ -4,6 +4,7 @@
 use std::{error::Error as _, time::Duration};
 
 use quorus_proto::v1;
+pub use quorus_rules::violation;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
@@ -242,6 +243,22 @@ pub fn invalid(violations: Vec<(String, String)>) -> Status {
     details::refusal(Code::InvalidArgument, reason::INVALID_ARGUMENT, message, violations, None)
 }
 
+/// Builds the error for a request with one mistake.
+pub fn invalid_field(field: &str, what: impl Into<String>) -> Status {
+    invalid(vec![(field.to_owned(), what.into())])
+}
+
+/// Refuses a request unless a field is `ok`.
+pub fn must(ok: bool, field: &str, what: &str) -> Result<(), Status> {
+    must_all(&[(ok, field, what)])
+}
+
+/// Like [`must`] for several fields. The error names all that are wrong.
+pub fn must_all(rules: &[(bool, &str, &str)]) -> Result<(), Status> {
+    let violations: Vec<_> = rules.iter().filter_map(|&(ok, field, what)| violation(ok, field, what)).collect();
+    if violations.is_empty() { Ok(()) } else { Err(invalid(violations)) }
+}
+
 /// Builds the error for a definition with mistakes. Warnings are left out.
 pub fn invalid_workflow(problems: &[v1::Problem]) -> Status {
     let mistakes: Vec<_> = problems.iter().filter(|problem| !problem.warning).map(mistake).collect();
@@ -292,10 +309,13 @@ pub fn cut_off(leader: u64) -> Status {
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
-/// Builds the error for a change that can't be stored yet. `what` says what can be done since format `needed`.
-pub fn format_not_active(what: &str, needed: impl std::fmt::Display, active: impl std::fmt::Display) -> Status {
+/// Refuses a change that can't be stored yet. `what` says what can be done since format `needed`.
+pub fn check_format<F: PartialOrd + std::fmt::Display>(what: &str, needed: F, active: F) -> Result<(), Status> {
+    if active >= needed {
+        return Ok(());
+    }
     let message = format!("{what} from {needed} on, and the cluster uses {active}: activate it with `quorus cluster finalize`");
-    status(Code::FailedPrecondition, reason::FORMAT_NOT_ACTIVE, message)
+    Err(status(Code::FailedPrecondition, reason::FORMAT_NOT_ACTIVE, message))
 }
 
 /// Builds the error for a request that was sent to the wrong cluster.

@@ -3,6 +3,7 @@
 
 use quorus_engine::Payload;
 use quorus_proto::REFERENCE_ENCODING;
+pub use quorus_rules::{NAME_CHARS_MAX, is_name};
 use tonic::{Code, Status};
 
 use super::errors::{self, reason};
@@ -16,8 +17,6 @@ pub const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const LINK_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024 * 1024;
 /// The largest message with a task, in bytes. A compensation has its own journal, and a part of the journal that it undoes.
 pub const TASK_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Longest id or name, in characters.
-pub const NAME_CHARS_MAX: usize = 200;
 /// Longest reason that is stored, in bytes. An answer with it has to fit into the 4 MiB that gRPC libraries accept.
 pub const REASON_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Longest copy of a reason, in characters.
@@ -46,12 +45,6 @@ pub const WORKER_ROOM_MIN: u64 = 64 * 1024;
 /// The violation for a text that is not a valid name, see [`is_name`].
 pub const NAME_RULE: &str = "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`";
 
-/// True if the text can be the name of a run, a queue or a namespace.
-pub fn is_name(text: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ':');
-    !text.is_empty() && text.len() <= NAME_CHARS_MAX && text.chars().all(allowed)
-}
-
 /// Refuses a payload that is too large.
 pub fn check_size(field: &str, payload: &Payload) -> Result<(), Status> {
     let bytes = payload.data.len();
@@ -66,11 +59,8 @@ pub fn check_size(field: &str, payload: &Payload) -> Result<(), Status> {
 pub fn check_payload(field: &str, payload: Option<&Payload>) -> Result<(), Status> {
     let Some(payload) = payload else { return Ok(()) };
     check_size(field, payload)?;
-    if payload.encoding == REFERENCE_ENCODING {
-        return Err(errors::invalid(vec![(field.to_owned(), errors::IS_REFERENCE.to_owned())]));
-    }
-    quorus_rules::check_payload(&payload.data, &payload.encoding)
-        .map_err(|fault| errors::invalid(vec![(field.to_owned(), fault.to_string())]))
+    errors::must(payload.encoding != REFERENCE_ENCODING, field, errors::IS_REFERENCE)?;
+    quorus_rules::check_payload(&payload.data, &payload.encoding).map_err(|fault| errors::invalid_field(field, fault.to_string()))
 }
 
 /// Fills in the default namespace if none is given.
@@ -83,19 +73,13 @@ pub fn fill_namespace(namespace: &mut String) {
 /// Fills in the default namespace if none is given, and checks it.
 pub fn check_namespace(namespace: &mut String) -> Result<(), Status> {
     fill_namespace(namespace);
-    if is_name(namespace) { Ok(()) } else { Err(errors::invalid(vec![("namespace".to_owned(), NAME_RULE.to_owned())])) }
+    errors::must(is_name(namespace), "namespace", NAME_RULE)
 }
 
 /// Fills in the default namespace, and checks the names.
 pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status> {
     fill_namespace(namespace);
-    let mut violations = Vec::new();
-    for (field, text) in [("namespace", namespace.as_str()), ("run_id", run_id)] {
-        if !is_name(text) {
-            violations.push((field.to_owned(), NAME_RULE.to_owned()));
-        }
-    }
-    if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }
+    errors::must_all(&[(is_name(namespace), "namespace", NAME_RULE), (is_name(run_id), "run_id", NAME_RULE)])
 }
 
 /// Refuses a reason that is too large to store.
@@ -104,7 +88,7 @@ pub fn check_reason(text: &str) -> Result<(), Status> {
         return Ok(());
     }
     let what = format!("has {} bytes, and may have 2 MiB; store the text elsewhere, and give a link to it", text.len());
-    Err(errors::invalid(vec![("reason".to_owned(), what)]))
+    Err(errors::invalid_field("reason", what))
 }
 
 /// A short copy of a stored reason, for lists and messages that repeat it. It ends with `…` if it was cut.

@@ -36,7 +36,7 @@ impl SizeLimit {
         let bytes = said.to_str().ok().and_then(|text| text.parse::<usize>().ok()).filter(|bytes| *bytes >= BYTES_MIN);
         let bytes = bytes.ok_or_else(|| {
             let what = format!("must be a number from {BYTES_MIN} on; it is a metadata entry of the call");
-            errors::invalid(vec![(MAX_MESSAGE_METADATA.to_owned(), what)])
+            errors::invalid_field(MAX_MESSAGE_METADATA, what)
         })?;
         Ok(Self(bytes.min(MESSAGE_BYTES_MAX)))
     }

@@ -50,7 +50,7 @@ impl http_body::Body for Limited {
             if end > 2 * WRITTEN_STEPS_MAX
                 && let Err(what) = check(&self.message, &whole[HEAD_BYTES..])
             {
-                return Poll::Ready(Some(Err(errors::invalid(vec![("request".to_owned(), what)]))));
+                return Poll::Ready(Some(Err(errors::invalid_field("request", what))));
             }
         }
         Poll::Ready(frame)

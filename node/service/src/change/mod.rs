@@ -64,16 +64,10 @@ pub struct Signal {
 impl Signal {
     /// Refuses a signal that no run can take.
     pub(super) fn check(&self) -> Result<(), Status> {
-        let mut violations = Vec::new();
-        if !limits::is_name(&self.name) {
-            violations.push(("name".to_owned(), limits::NAME_RULE.to_owned()));
-        }
-        if self.id.len() > limits::NAME_CHARS_MAX {
-            violations.push(("signal_id".to_owned(), "has at most 200 characters".to_owned()));
-        }
-        if !violations.is_empty() {
-            return Err(errors::invalid(violations));
-        }
+        errors::must_all(&[
+            (limits::is_name(&self.name), "name", limits::NAME_RULE),
+            (self.id.len() <= limits::NAME_CHARS_MAX, "signal_id", "has at most 200 characters"),
+        ])?;
         limits::check_payload("payload", self.payload.as_ref())
     }
 

@@ -95,7 +95,7 @@ pub async fn change_once<M: RunChange>(
     if request_id.is_empty() {
         *request_id = uuid::Uuid::new_v4().to_string();
     } else if request_id.len() > limits::NAME_CHARS_MAX {
-        return Err(errors::invalid(vec![("request_id".into(), "has at most 200 characters".into())]));
+        return Err(errors::invalid_field("request_id", "has at most 200 characters"));
     }
     let request_id = id_of_change(M::METHOD, request_id);
     command_check::check(command)?;

@@ -22,9 +22,7 @@ pub fn check_input(plan: &Plan, given: Option<&Payload>) -> Result<Payload, Stat
     let given = given.cloned().unwrap_or_default();
     let Some(schema) = &plan.input_schema else { return Ok(given) };
     let input = by_size(&given.data, || with_defaults(plan, &given)).unwrap_or(given);
-    if input.data.len() > Payload::BYTES_MAX {
-        return Err(errors::invalid(vec![("input".to_owned(), "is larger than 2 MiB with the defaults of `input_schema`".to_owned())]));
-    }
+    errors::must(input.data.len() <= Payload::BYTES_MAX, "input", "is larger than 2 MiB with the defaults of `input_schema`")?;
     by_size(&input.data, || fits("input", schema, &input.data, &input.encoding)).map(|()| input)
 }
 
@@ -59,10 +57,10 @@ pub(crate) fn check_signal_of_run(
 fn fits(field: &str, schema: &Value, data: &[u8], encoding: &str) -> Result<(), Status> {
     if !matches!(encoding, "" | "json") {
         let what = format!("has the encoding `{encoding}`, but there is a schema for it, which only json can fit");
-        return Err(errors::invalid(vec![(field.to_owned(), what)]));
+        return Err(errors::invalid_field(field, what));
     }
     let parsed = if data.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(data) };
-    let value = parsed.map_err(|error| errors::invalid(vec![(field.to_owned(), format!("is not JSON: {error}"))]))?;
+    let value = parsed.map_err(|error| errors::invalid_field(field, format!("is not JSON: {error}")))?;
     // The schema compiled when the workflow was applied, so a failure here is a fault of this node.
     let schema = quorus_language::Schema::compile(schema).map_err(|why| errors::internal(&std::io::Error::other(why)))?;
     let violations = schema.violations(&value).into_iter();

@@ -218,7 +218,7 @@ async fn note_end_here(
     message: peer::ChildEndedRequest,
 ) -> Result<peer::ChildEndedResponse, Status> {
     let parent = message.parent.unwrap_or_default();
-    let malformed = || errors::invalid(vec![("end".to_owned(), "is missing or can't be read".to_owned())]);
+    let malformed = || errors::invalid_field("end", "is missing or can't be read");
     let (child, step) = (uid(&message.child_uid)?, StepId::from(parent.step.as_str()));
     let command = message.end.and_then(|end| from_proto::child_end(step.clone(), child, end)).ok_or_else(malformed)?;
     let parent_uid = uid_of_text(&parent.run_uid)?;
@@ -291,7 +291,7 @@ async fn redrive_here(
     key: RunKey,
     message: peer::RedriveItemRequest,
 ) -> Result<peer::RedriveItemResponse, Status> {
-    let malformed = || errors::invalid(vec![("events".to_owned(), "are missing or can't be read".to_owned())]);
+    let malformed = || errors::invalid_field("events", "are missing or can't be read");
     let events: Result<Vec<_>, _> = message.events.into_iter().map(|event| codec::decode_event(event).map(|event| event.kind)).collect();
     let mut events = events.map_err(|_| malformed())?.into_iter();
     let Some(EventKind::RunStarted(info)) = events.next() else { return Err(malformed()) };
@@ -388,11 +388,11 @@ fn refusal(kind: &str, message: String) -> Failure {
 }
 
 fn uid(bytes: &[u8]) -> Result<RunUid, Status> {
-    RunUid::from_bytes(bytes).ok_or_else(|| errors::invalid(vec![("run_uid".to_owned(), "has 16 bytes".to_owned())]))
+    RunUid::from_bytes(bytes).ok_or_else(|| errors::invalid_field("run_uid", "has 16 bytes"))
 }
 
 /// Parses a uid in the form that the API uses: 32 hexadecimal digits.
 fn uid_of_text(text: &str) -> Result<RunUid, Status> {
-    let malformed = |_| errors::invalid(vec![("parent.run_uid".to_owned(), "has 32 hexadecimal digits".to_owned())]);
+    let malformed = |_| errors::invalid_field("parent.run_uid", "has 32 hexadecimal digits");
     u128::from_str_radix(text, 16).map(RunUid).map_err(malformed)
 }

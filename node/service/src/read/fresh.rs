@@ -102,7 +102,7 @@ pub fn uid_of(store: &ShardStore, namespace: &str, run_id: &str, run_uid: &str) 
     if run_uid.is_empty() {
         return store.current_uid(namespace, run_id).map_err(|error| errors::internal(&error))?.ok_or_else(not_found);
     }
-    let uid = RunUid(u128::from_str_radix(run_uid, 16).map_err(|_| errors::invalid(vec![("run_uid".into(), "is not a uid".into())]))?);
+    let uid = RunUid(u128::from_str_radix(run_uid, 16).map_err(|_| errors::invalid_field("run_uid", "is not a uid"))?);
     let info = store.info_without_input(uid).map_err(|error| errors::internal(&error))?;
     let named = info.is_some_and(|info| info.namespace == namespace && info.run_id == run_id);
     if named { Ok(uid) } else { Err(not_found()) }
@@ -126,8 +126,7 @@ pub async fn read_fresh(
         read_barrier(group, request_context).await?;
         return Ok(None);
     };
-    let max_staleness =
-        Duration::try_from(max_staleness).map_err(|_| errors::invalid(vec![("max_staleness".into(), "is negative".into())]))?;
+    let max_staleness = Duration::try_from(max_staleness).map_err(|_| errors::invalid_field("max_staleness", "is negative"))?;
     let age = until_confirmed(group, request_context, move || group.read_within(max_staleness)).await?;
     // The age is rounded up to whole milliseconds, so that the time is never too late.
     let age = Millis(u64::try_from(age.as_millis()).unwrap_or(u64::MAX).saturating_add(1));

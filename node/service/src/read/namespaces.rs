@@ -37,8 +37,7 @@ pub async fn list(context: &ServiceContext, request_context: &RequestContext) ->
 /// The namespaces in which the caller may search with this filter. If it is refused in all, the result has them all, so that
 /// the search fails with the reason.
 pub async fn to_search(context: &ServiceContext, request_context: &RequestContext, filter: &str) -> Result<BTreeSet<String>, Status> {
-    let filter =
-        query::parse("", filter, context.clock.now()).map_err(|error| errors::invalid(vec![("filter".into(), error.to_string())]))?;
+    let filter = query::parse("", filter, context.clock.now()).map_err(|error| errors::invalid_field("filter", error.to_string()))?;
     let mut names = list(context, request_context).await?;
     if filter.without_search_values().is_none() && names.iter().any(|name| may(Permission::Data, name)) {
         names.retain(|name| may(Permission::Data, name));

@@ -79,7 +79,7 @@ impl Spread {
 /// Parses the text of a filter. Without a namespace, it applies to the default one. It searches only what the caller may see.
 pub fn filter(namespace: &mut String, text: &str, now: Timestamp) -> Result<RunFilter, Status> {
     limits::fill_namespace(namespace);
-    let filter = query::parse(namespace, text, now).map_err(|error| errors::invalid(vec![("filter".into(), error.to_string())]))?;
+    let filter = query::parse(namespace, text, now).map_err(|error| errors::invalid_field("filter", error.to_string()))?;
     if !quorus_node_request::wire::to_proto::hides_data() {
         return Ok(filter);
     }
@@ -98,7 +98,7 @@ pub(crate) fn filter_of_list(message: &mut v1::ListRunsRequest, now: Timestamp) 
     }
     if !message.statuses.is_empty() {
         let any = message.statuses.iter().map(|status| from_proto::run_status(*status)).collect::<Option<_>>();
-        let any = any.ok_or_else(|| errors::invalid(vec![("statuses".into(), "holds a status that this version does not know".into())]))?;
+        let any = any.ok_or_else(|| errors::invalid_field("statuses", "holds a status that this version does not know"))?;
         filter = filter.and(Condition::Status { negated: false, any });
     }
     for (name, value) in &message.labels {

@@ -180,7 +180,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         expected_by: context.expected_by(&plan, now, start.expected_by, allowed),
     };
     let policies = start.on_conflict.zip(start.on_reuse);
-    let (on_conflict, on_reuse) = policies.ok_or_else(|| errors::invalid(vec![("on_conflict".into(), "is not known".into())]))?;
+    let (on_conflict, on_reuse) = policies.ok_or_else(|| errors::invalid_field("on_conflict", "is not known"))?;
     let slot = StartedSlot::default();
     let (definition, started) = (version.workflow, Some(slot.clone()));
     let ask = Ask::Start(Box::new(StartAsk { info, definition, on_conflict, on_reuse, ended: Vec::new(), started }));

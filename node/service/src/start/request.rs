@@ -73,11 +73,7 @@ impl StartRun {
         limits::check_run_key(&mut self.namespace, &self.run_id)?;
         self.input.as_ref().map_or(Ok(()), |input| limits::check_size("input", input))?;
         let mut violations = Vec::new();
-        let mut must = |ok: bool, field: &str, what: &str| {
-            if !ok {
-                violations.push((field.to_owned(), what.to_owned()));
-            }
-        };
+        let mut must = |ok: bool, field: &str, what: &str| violations.extend(errors::violation(ok, field, what));
         must(!self.workflow.is_empty(), "workflow", "is required");
         must(self.request_id.len() <= limits::NAME_CHARS_MAX, "request_id", "has at most 200 characters");
         must(!self.request_id.starts_with(CHANGE_MARK), "request_id", "begins with a control character");

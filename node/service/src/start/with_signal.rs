@@ -50,9 +50,7 @@ pub async fn signal_with_start(
     request_context: &RequestContext,
     request: &mut SignalWithStart,
 ) -> Result<Answered<SignalledRun, v1::SignalWithStartRunResponse>, Status> {
-    if request.start.run_id.is_empty() {
-        return Err(errors::invalid(vec![("start.run_id".into(), "is required".into())]));
-    }
+    errors::must(!request.start.run_id.is_empty(), "start.run_id", "is required")?;
     request.start.complete(request_context)?;
     request.start.on_conflict = Some(OnConflict::UseExisting);
     if request.signal.id.is_empty() {

@@ -81,7 +81,7 @@ pub async fn require_format(context: &ServiceContext, needed: Format, what: &str
     // This node may not know yet that the format is active, or that the cluster exists.
     context.port.read_barrier().await?;
     let active = context.system.cluster().ok_or_else(|| errors::no_leader(0))?.format;
-    if active >= needed { Ok(()) } else { Err(errors::format_not_active(what, needed, active)) }
+    errors::check_format(what, needed, active)
 }
 
 /// Refuses a definition that needs a newer format than the active one.
@@ -115,14 +115,7 @@ pub fn refused(problems: &[quorus_language::Problem]) -> Status {
 /// Fills in the default namespace if none is given, and checks namespace and name.
 pub fn named(namespace: &mut String, name: &str) -> Result<(), Status> {
     limits::fill_namespace(namespace);
-    let mut violations = Vec::new();
-    if !limits::is_name(namespace) {
-        violations.push(("namespace".to_owned(), limits::NAME_RULE.to_owned()));
-    }
-    if name.is_empty() {
-        violations.push(("name".to_owned(), "is required".to_owned()));
-    }
-    if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }
+    errors::must_all(&[(limits::is_name(namespace), "namespace", limits::NAME_RULE), (!name.is_empty(), "name", "is required")])
 }
 
 #[cfg(test)]

@@ -15,16 +15,10 @@ const LASTS_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Checks a request for an override, and returns the override to store. `None` if the request ends an earlier one.
 pub fn wanted(context: &ServiceContext, lasts: Option<prost_types::Duration>, reason: String) -> Result<Option<log::Override>, Status> {
     let Some(lasts) = lasts.map(|lasts| Duration::try_from(lasts).unwrap_or_default()) else { return Ok(None) };
-    let mut violations = Vec::new();
-    if lasts.is_zero() || lasts > LASTS_MAX {
-        violations.push(("lasts".to_owned(), "must be above 0 and at most 7 days".to_owned()));
-    }
-    if reason.is_empty() {
-        violations.push(("reason".to_owned(), "is required, so that others know why there is an override".to_owned()));
-    }
-    if !violations.is_empty() {
-        return Err(errors::invalid(violations));
-    }
+    errors::must_all(&[
+        (!lasts.is_zero() && lasts <= LASTS_MAX, "lasts", "must be above 0 and at most 7 days"),
+        (!reason.is_empty(), "reason", "is required, so that others know why there is an override"),
+    ])?;
     limits::check_reason(&reason)?;
     let lasts = i64::try_from(lasts.as_millis()).unwrap_or(i64::MAX);
     Ok(Some(log::Override { until_ms: context.clock.now().0.saturating_add(lasts), reason }))

@@ -43,7 +43,7 @@ pub async fn check(context: &ServiceContext, message: &v1::Policy) -> Result<(),
 pub fn check_count(book: &PolicyBook) -> Result<(), Status> {
     if book.all().count() > POLICIES_MAX {
         let what = format!("would be one more than the {POLICIES_MAX} policies that a cluster can have; delete or merge some");
-        return Err(errors::invalid(vec![("metadata.name".into(), what)]));
+        return Err(errors::invalid_field("metadata.name", what));
     }
     Ok(())
 }
@@ -81,13 +81,12 @@ pub async fn change_override(
     request: v1::OverridePolicyRequest,
 ) -> Result<v1::OverridePolicyResponse, Status> {
     let v1::OverridePolicyRequest { name, mut namespace, workflow, run_id, lasts, reason, principal } = request;
-    let invalid = |field: &str, what: String| errors::invalid(vec![(field.to_owned(), what)]);
     if !(namespace.is_empty() && workflow.is_empty() && run_id.is_empty()) {
         limits::check_namespace(&mut namespace)?;
     }
     for (field, text) in [("workflow", &workflow), ("run_id", &run_id), ("reason", &reason)] {
         if text.len() > POLICY_TEXT_BYTES_MAX {
-            return Err(invalid(field, format!("has more than {POLICY_TEXT_BYTES_MAX} bytes")));
+            return Err(errors::invalid_field(field, format!("has more than {POLICY_TEXT_BYTES_MAX} bytes")));
         }
     }
     let log::Override { until_ms, reason } =
@@ -96,7 +95,7 @@ pub async fn change_override(
     let book = context.system.policies();
     let (known, _) = book.get(&name).ok_or_else(|| not_found(&name))?;
     if known.policy.definition().at == PolicyPoint::Apply && !run_id.is_empty() {
-        return Err(invalid("run_id", format!("selects nothing: policy {name} judges workflows, not runs; name a workflow")));
+        return Err(errors::invalid_field("run_id", format!("selects nothing: policy {name} judges workflows, not runs; name a workflow")));
     }
     let now = context.clock.now();
     let others = known
@@ -105,7 +104,8 @@ pub async fn change_override(
         .filter(|made| made.until > now && (&made.namespace, &made.workflow, &made.run_id) != (&namespace, &workflow, &run_id))
         .count();
     if until_ms != 0 && others >= OVERRIDES_MAX {
-        return Err(invalid("name", format!("the policy has {OVERRIDES_MAX} overrides; end some, or override a whole workflow")));
+        let what = format!("the policy has {OVERRIDES_MAX} overrides; end some, or override a whole workflow");
+        return Err(errors::invalid_field("name", what));
     }
     // Otherwise its team could start any workflow with this id. A start has no run yet, so it is known only by its id.
     let is_of_one_run =

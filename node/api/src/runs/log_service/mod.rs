@@ -33,7 +33,7 @@ impl LogService for Api {
         let size_limit = request_context.size_limit()?;
         let message = request.into_inner();
         let _permit = self.context.admission.read()?;
-        let malformed = |_| errors::invalid(vec![("run_uid".to_owned(), "has 32 hexadecimal digits".to_owned())]);
+        let malformed = |_| errors::invalid_field("run_uid", "has 32 hexadecimal digits");
         let uid = u128::from_str_radix(&message.run_uid, 16).map(RunUid).map_err(malformed)?;
         let unnamed = self.may_read_unnamed(&message.namespace, uid)?;
         let (logs, node, asked) = (self.context.gateway.logs().clone(), self.context.node_id, message.clone());

@@ -3,6 +3,7 @@
 
 use quorus_engine::Formula;
 use quorus_proto::v1::{Access, TokenIssuer};
+use quorus_rules::violation;
 use url::Url;
 
 /// The only variable of the conditions in `rules`.
@@ -33,11 +34,7 @@ pub fn login_scopes(asked: &[String], supported: &[String]) -> String {
 /// Returns all mistakes in access rules, each as the name of the field and what is wrong with it.
 pub fn access_problems(access: &Access) -> Vec<(String, String)> {
     let mut problems = Vec::new();
-    let mut must = |ok: bool, field: String, what: &str| {
-        if !ok {
-            problems.push((field, what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: String, what: &str| problems.extend(violation(ok, &field, what));
     let metadata = access.metadata.clone().unwrap_or_default();
     let spec = access.spec.clone().unwrap_or_default();
     let is_name =

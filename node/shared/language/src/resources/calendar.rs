@@ -2,19 +2,14 @@
 
 use quorus_engine::Zone;
 use quorus_proto::v1::Calendar;
-
-use crate::resources::limit::is_name;
+use quorus_rules::{is_name, violation};
 
 const DAY: i64 = 24 * 60 * 60;
 
 /// Returns all mistakes in a calendar, each as the name of the field and what is wrong with it.
 pub fn calendar_problems(calendar: &Calendar) -> Vec<(String, String)> {
     let mut problems = Vec::new();
-    let mut must = |ok: bool, field: &str, what: &str| {
-        if !ok {
-            problems.push((field.to_owned(), what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: &str, what: &str| problems.extend(violation(ok, field, what));
     let metadata = calendar.metadata.clone().unwrap_or_default();
     must(is_name(&metadata.name), "metadata.name", "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`");
     must(metadata.namespace.is_empty(), "metadata.namespace", "must be empty: a calendar belongs to the whole cluster");

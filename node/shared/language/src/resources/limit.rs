@@ -3,6 +3,7 @@
 
 use quorus_engine::is_unit;
 use quorus_proto::v1::{Budget, BudgetPer, Limit, OnLimit, budget, limit_spec::Target};
+use quorus_rules::{is_name, violation};
 
 use crate::resources::run_match::{compile_match, is_no_condition};
 
@@ -10,16 +11,10 @@ mod key;
 
 pub use key::KeyTemplate;
 
-const NAME_CHARS_MAX: usize = 200;
-
 /// Returns all mistakes in a limit, each as the name of the field and what is wrong with it.
 pub fn limit_problems(limit: &Limit) -> Vec<(String, String)> {
     let mut problems = Vec::new();
-    let mut must = |ok: bool, field: &str, what: &str| {
-        if !ok {
-            problems.push((field.to_owned(), what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: &str, what: &str| problems.extend(violation(ok, field, what));
     let spec = limit.spec.clone().unwrap_or_default();
     let name = limit.metadata.as_ref().map_or("", |metadata| metadata.name.as_str());
     must(is_name(name), "metadata.name", "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`");
@@ -67,11 +62,6 @@ pub fn limit_problems(limit: &Limit) -> Vec<(String, String)> {
 
 fn is_shared(budget: &Budget) -> bool {
     matches!(BudgetPer::try_from(budget.per), Ok(BudgetPer::Hour | BudgetPer::Day | BudgetPer::Month))
-}
-
-pub(crate) fn is_name(text: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ':');
-    !text.is_empty() && text.len() <= NAME_CHARS_MAX && text.chars().all(allowed)
 }
 
 #[cfg(test)]

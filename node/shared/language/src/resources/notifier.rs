@@ -6,8 +6,9 @@ use std::ops::Range;
 use quorus_proto::v1::{
     HttpReceiver, Notifier, NotifierEvent, NotifierGrouping, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver,
 };
+use quorus_rules::{is_name, violation};
 
-use crate::resources::{limit::is_name, run_match::compile_match};
+use crate::resources::run_match::compile_match;
 
 /// The variables that the condition in `match` can use.
 pub const NOTIFIER_ROOTS: &[&str] = &["run"];
@@ -15,11 +16,7 @@ pub const NOTIFIER_ROOTS: &[&str] = &["run"];
 /// Returns all mistakes in a notifier, each as the name of the field and what is wrong with it.
 pub fn notifier_problems(notifier: &Notifier) -> Vec<(String, String)> {
     let mut problems = Vec::new();
-    let mut must = |ok: bool, field: &str, what: &str| {
-        if !ok {
-            problems.push((field.to_owned(), what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: &str, what: &str| problems.extend(violation(ok, field, what));
     let metadata = notifier.metadata.clone().unwrap_or_default();
     must(is_name(&metadata.name), "metadata.name", "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`");
     must(

@@ -2,11 +2,9 @@
 
 use quorus_engine::{AppliedWorkflow, Plan, Policy, PolicyDefinition, PolicyException, PolicyMode, PolicyPoint, Problem, Timestamp};
 use quorus_proto::v1;
+use quorus_rules::is_name;
 
-use crate::{
-    output::print::to_json_value,
-    resources::{calendar::calendar_day, limit::is_name},
-};
+use crate::{output::print::to_json_value, resources::calendar::calendar_day};
 
 /// Maximum number of exceptions of a policy.
 const EXCEPTIONS_MAX: usize = 50;

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use quorus_proto::v1::{Slo, SloIndicator, SloSpec, WhenSpent};
-
-use crate::resources::limit::is_name;
+use quorus_rules::{is_name, violation};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -53,11 +52,7 @@ impl Objective {
 /// Returns all mistakes in an objective, each as the name of the field and what is wrong with it.
 pub fn slo_problems(slo: &Slo) -> Vec<(String, String)> {
     let mut problems = Vec::new();
-    let mut must = |ok: bool, field: &str, what: &str| {
-        if !ok {
-            problems.push((field.to_owned(), what.to_owned()));
-        }
-    };
+    let mut must = |ok: bool, field: &str, what: &str| problems.extend(violation(ok, field, what));
     let spec = slo.spec.clone().unwrap_or_default();
     let name = slo.metadata.as_ref().map_or("", |metadata| metadata.name.as_str());
     must(is_name(name), "metadata.name", "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`");
