@@ -3,12 +3,14 @@
 //! - `placement`: which id and which shard a run gets.
 //! - `payload`: which values can be stored.
 //! - `duration`: how durations are written.
+//! - `filter`: how texts are written in a filter of runs.
 //! - `pause`: how long to wait before the next try.
 //! - `words`: how messages cut texts and count things.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod duration;
+pub mod filter;
 mod pause;
 mod payload;
 mod placement;

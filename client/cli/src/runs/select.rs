@@ -1,6 +1,8 @@
 //! Options that select runs. They become one filter in the filter language of the nodes.
 
 use clap::Args;
+use quorus_engine::filter::label_name;
+pub(crate) use quorus_engine::filter::word;
 use quorus_sdk::{Client, v1};
 
 use crate::{
@@ -146,26 +148,10 @@ fn status(text: &str) -> Result<String, String> {
     if known.iter().any(|name| name == text) { Ok(text.to_owned()) } else { Err(format!("expected one of {}", known.join(", "))) }
 }
 
-/// A value for a filter, in quotes if necessary.
-pub(crate) fn word(text: &str) -> String {
-    quoted_unless(text, |c| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | ':' | '/' | '@' | '+'))
-}
-
 /// An argument of a search as a part of a filter. Several words in one argument are a phrase, unless they have conditions or quotes.
 pub(crate) fn searched(text: &str) -> String {
     let text = text.trim();
     if text.contains(char::is_whitespace) && !text.contains(['=', '<', '>', '"']) { word(text) } else { text.to_owned() }
-}
-
-fn label_name(text: &str) -> String {
-    quoted_unless(text, |c| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '/'))
-}
-
-fn quoted_unless(text: &str, plain: impl Fn(char) -> bool) -> String {
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 #[cfg(test)]

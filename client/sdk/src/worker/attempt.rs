@@ -158,26 +158,16 @@ fn masked(secrets: &Resolved, ending: Ending) -> Ending {
         return ending;
     }
     match ending {
-        Ending::Succeeded(output) => Ending::Succeeded(masked_payload(secrets, output)),
+        Ending::Succeeded(output) => Ending::Succeeded(secrets.mask_payload(output)),
         Ending::Failed(failure) => Ending::Failed(Failure {
             r#type: secrets.mask_text(&failure.r#type).into_owned(),
             message: secrets.mask_text(&failure.message).into_owned(),
-            details: failure.details.map(|details| masked_payload(secrets, details)),
+            details: failure.details.map(|details| secrets.mask_payload(details)),
             ..failure
         }),
         // The checkpoint was masked when the attempt made it.
         Ending::Released(_) | Ending::Suspended(_) | Ending::Cancelled(_) => ending,
     }
-}
-
-/// Masks all values of secrets in a payload.
-pub(super) fn masked_payload(secrets: &Resolved, payload: Payload) -> Payload {
-    if secrets.is_empty() {
-        return payload;
-    }
-    let json = payload.encoding.is_empty() || payload.encoding == "json";
-    let data = secrets.mask_bytes(&payload.data, json).into_owned().into();
-    Payload { data, encoding: payload.encoding }
 }
 
 /// Calls the function and waits until it returns. Drops it if it does not stop in time.

@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
 use tracing::warn;
 
-use super::attempt::masked_payload;
 use crate::{Encryption, PAYLOAD_BYTES_MAX};
 
 /// Filters of logs name this target.
@@ -267,7 +266,7 @@ impl TaskContext {
     /// possible. The value may have up to 2 MiB. If its encoding is JSON, it must be valid JSON
     /// without integers beyond 64 bits.
     pub async fn try_checkpoint(&self, value: impl Into<Output>) -> Result<(), CheckpointError> {
-        let mut payload = masked_payload(&self.secrets, value.into().0);
+        let mut payload = self.secrets.mask_payload(value.into().0);
         if let Some(encryption) = &self.encryption {
             payload = encryption.encrypt_checkpoint(payload).map_err(|error| CheckpointError::Refused(error.to_string()))?;
         }

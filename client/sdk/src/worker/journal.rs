@@ -8,7 +8,7 @@ use quorus_lease::Stored;
 use quorus_proto::v1::{Failure, JournalAppend, JournalEntry, JournalKind, Payload, TaskSuspended, task_suspended::Time};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Output, TaskContext, TaskError, attempt::masked_payload};
+use super::{Output, TaskContext, TaskError};
 use crate::EncryptionError;
 
 /// How far an attempt has come in its journal.
@@ -42,7 +42,7 @@ impl TaskContext {
         future: impl Future<Output = Result<T, TaskError>>,
     ) -> Result<T, TaskError> {
         let execute = async |entry: JournalEntry| {
-            let value = masked_payload(&self.secrets, json(name, &future.await?)?);
+            let value = self.secrets.mask_payload(json(name, &future.await?)?);
             let stored = self.encryption.iter().try_fold(value.clone(), |value, encryption| encryption.encrypt_checkpoint(value));
             self.append(JournalEntry { value: Some(stored.map_err(not_encrypted)?), ..entry.clone() }).await?;
             Ok(JournalEntry { value: Some(value), ..entry })
@@ -138,7 +138,7 @@ impl TaskContext {
     }
 
     fn like_output(&self, value: Payload) -> Result<Payload, TaskError> {
-        let value = masked_payload(&self.secrets, value);
+        let value = self.secrets.mask_payload(value);
         self.output_encryption().iter().try_fold(value, |value, encryption| encryption.encrypt_output(value)).map_err(not_encrypted)
     }
 

@@ -54,6 +54,7 @@ pub use outcome::*;
 pub use payload::*;
 pub use plan::*;
 pub use policy::*;
+pub use quorus_rules::filter;
 pub use repairs::{FailureKey, NoteKind, RecordedRepair};
 pub use run::{
     Audience, Captions, DeadLetterCause, KeySeed, KindName, NextState, OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, Owed, Progress, RoleName, Run,

@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, collections::BTreeMap, fmt};
 
+use quorus_proto::v1::Payload;
+
 use crate::{Cut, MARKER_END, MARKER_START, mask::Mask};
 
 /// The values of an attempt's secrets, by name. They are kept only as long as the attempt.
@@ -75,6 +77,16 @@ impl Resolved {
     /// Masks all values in a text that was cut, including the remaining part of a value at the cut.
     pub fn mask_cut_text(&self, text: &str, cut: Cut) -> String {
         self.mask.cut_text(text, cut)
+    }
+
+    /// Masks all values in a payload.
+    pub fn mask_payload(&self, payload: Payload) -> Payload {
+        if self.is_empty() {
+            return payload;
+        }
+        let json = payload.encoding.is_empty() || payload.encoding == "json";
+        let data = self.mask_bytes(&payload.data, json).into_owned().into();
+        Payload { data, encoding: payload.encoding }
     }
 
     /// Masks all values in the bytes of a payload. The result is valid JSON if the payload was.

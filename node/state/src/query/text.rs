@@ -2,7 +2,10 @@
 
 use std::fmt::{self, Write};
 
-use quorus_engine::{RunStatus, Timestamp};
+use quorus_engine::{
+    RunStatus, Timestamp,
+    filter::{label_name, quoted_unless, word},
+};
 
 use super::{Comparison, Condition, Pattern, RunFilter};
 use crate::codec;
@@ -31,7 +34,7 @@ impl fmt::Display for Condition {
             Self::Parent { negated, any } => texts(f, "parent", *negated, any),
             Self::ErrorType { negated, any } => texts(f, "error", *negated, any),
             Self::Label { name, negated, any } | Self::SearchValue { name, negated, any } => {
-                let field = format!("{}.{}", if matches!(self, Self::Label { .. }) { "label" } else { "search" }, name_of(name));
+                let field = format!("{}.{}", if matches!(self, Self::Label { .. }) { "label" } else { "search" }, label_name(name));
                 if any.is_empty() { write!(f, "{}{field}", if *negated { "!" } else { "" }) } else { texts(f, &field, *negated, any) }
             }
             Self::Word(word) => f.write_str(&quoted_unless(word.text(), |c| c.is_alphanumeric() || matches!(c, '_' | '-'))),
@@ -82,31 +85,6 @@ fn texts(f: &mut fmt::Formatter<'_>, field: &str, negated: bool, any: &[Pattern]
 
 fn equals(negated: bool) -> &'static str {
     if negated { "!=" } else { "=" }
-}
-
-/// A value, in quotes if it needs them.
-fn word(text: &str) -> String {
-    quoted_unless(text, |c| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | ':' | '/' | '@' | '+'))
-}
-
-/// The name of a label, in quotes if it needs them.
-fn name_of(text: &str) -> String {
-    quoted_unless(text, |c| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '/'))
-}
-
-fn quoted_unless(text: &str, plain: impl Fn(char) -> bool) -> String {
-    if !text.is_empty() && text.chars().all(&plain) {
-        return text.to_owned();
-    }
-    let mut quoted = String::from("\"");
-    for c in text.chars() {
-        if matches!(c, '"' | '\\') {
-            quoted.push('\\');
-        }
-        quoted.push(c);
-    }
-    quoted.push('"');
-    quoted
 }
 
 /// A time as `@` and milliseconds since 1970. This is exact, and can't be read as a date.

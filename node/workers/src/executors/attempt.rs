@@ -133,7 +133,7 @@ impl Attempt {
     /// number.
     pub(super) fn send_checkpoint(&self, value: &impl Serialize) -> u64 {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed) + 1;
-        let report = Report::Checkpoint { lease: self.task.lease.clone(), number, payload: self.masked(payload(value)) };
+        let report = Report::Checkpoint { lease: self.task.lease.clone(), number, payload: self.secrets.mask_payload(payload(value)) };
         // An error means that the session of the built-in worker has ended, and the lease with it.
         self.reports.send(report).ok();
         number
@@ -209,27 +209,18 @@ impl Attempt {
         (self.task.attempt_timeout_ms > 0).then(|| Duration::from_millis(self.task.attempt_timeout_ms))
     }
 
-    fn masked(&self, payload: v1::Payload) -> v1::Payload {
-        if self.secrets.is_empty() {
-            return payload;
-        }
-        let json = payload.encoding.is_empty() || payload.encoding == "json";
-        let data = Bytes::from(self.secrets.mask_bytes(&payload.data, json).into_owned());
-        v1::Payload { data, encoding: payload.encoding }
-    }
-
     fn masked_ending(&self, ending: Ending) -> Ending {
         match ending {
-            Ending::Succeeded(output) => Ending::Succeeded(self.masked(output)),
+            Ending::Succeeded(output) => Ending::Succeeded(self.secrets.mask_payload(output)),
             Ending::Failed(failure) => Ending::Failed(v1::Failure {
                 message: self.secrets.mask_text(&failure.message).into_owned(),
-                details: failure.details.map(|details| self.masked(details)),
+                details: failure.details.map(|details| self.secrets.mask_payload(details)),
                 ..failure
             }),
             Ending::Suspended(wait) => Ending::Suspended(wait),
-            Ending::Released(released) => {
-                Ending::Released(v1::TaskReleased { checkpoint: released.checkpoint.map(|checkpoint| self.masked(checkpoint)) })
-            }
+            Ending::Released(released) => Ending::Released(v1::TaskReleased {
+                checkpoint: released.checkpoint.map(|checkpoint| self.secrets.mask_payload(checkpoint)),
+            }),
             Ending::Cancelled(cancelled) => Ending::Cancelled(cancelled),
         }
     }

@@ -54,6 +54,5 @@ impl Family {
 
 /// A text as a value in a filter.
 pub(super) fn quoted(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-    if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")) }
+    quorus_engine::filter::quoted_unless(text, |letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
 }
