@@ -187,13 +187,8 @@ pub(super) fn step_tone(status: StepStatus) -> Tone {
     }
 }
 
-/// The words for a status: `needs attention`.
-pub(super) fn run_words(status: RunStatus) -> String {
-    quorus_views::states::run_status(status)
-}
-
 pub(super) fn run_badge(status: RunStatus) -> Markup {
-    badge(run_tone(status), &run_words(status))
+    badge(run_tone(status), &quorus_views::states::run_status(status))
 }
 
 /// A point in time. The script replaces it by its age, such as `5m ago`, so the words around it must fit both.

@@ -91,7 +91,7 @@ impl SloKey {
     /// The meter for the part of the objective's window that ends at `end`. Its unit contains the length of the window,
     /// so that changing the window starts a new count.
     fn meter_of(&self, objective: &Objective, result: RunResult, end: Timestamp) -> Meter {
-        let window = millis(objective.window);
+        let window = Millis::of(objective.window);
         let owner = MeterOwner::Slo { namespace: self.namespace.clone(), slo: self.name.clone() };
         Meter { until: end.plus(window), owner, unit: format!("{} runs in {} ms", result.name(), window.0) }
     }
@@ -128,10 +128,6 @@ impl Count {
 /// The length of a part of the objective's window, in milliseconds.
 fn part(objective: &Objective) -> i64 {
     (i64::try_from(objective.window.as_millis()).unwrap_or(i64::MAX) / PARTS).max(1)
-}
-
-fn millis(duration: Duration) -> Millis {
-    Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorus_engine::Timestamp;
+use quorus_engine::{Millis, Timestamp};
 use quorus_node_cluster::backup::data_folder_at;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_node_state::{
@@ -80,7 +80,8 @@ impl BackupService for Api {
                 format!("cluster {} was restored from {to}, so this backup has ended: choose an empty folder or prefix", found.by);
             return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_OF_ANOTHER, message));
         }
-        let settings = log::BackupSettings { to: archive.url().to_owned(), copy_every_ms: millis(copy_every), keep_ms: millis(keep) };
+        let settings =
+            log::BackupSettings { to: archive.url().to_owned(), copy_every_ms: Millis::of(copy_every).0, keep_ms: Millis::of(keep).0 };
         let changed = self.set_backup(&request_context, Some(settings), principal).await?;
         Ok(Response::new(v1::StartBackupResponse { changed }))
     }
@@ -164,10 +165,6 @@ fn copies_of_shards(copies: impl Iterator<Item = (u32, CopyName)>, shards: u32) 
         own.map(move |shard| v1::BackupCopy { shard, time: time(copy.mark), index: copy.index })
     };
     copies.into_iter().flat_map(of_copy).collect()
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The error for an archive that `node` can't use as it is. The machine of the caller may be another one.

@@ -251,7 +251,7 @@ impl Driver {
         }
         Ok(match wake {
             _ if stuck => Round::Wait(TRY_AGAIN),
-            _ if blocked => Round::Wait(LOOK_AT_RUNS.min(wake.map_or(LOOK_AT_RUNS, |wake| between(now, wake)))),
+            _ if blocked => Round::Wait(LOOK_AT_RUNS.min(wake.map_or(LOOK_AT_RUNS, |wake| now.until(wake)))),
             Some(wake) => Round::Until(Turn::At(wake)),
             None => Round::Until(Turn::Never),
         })
@@ -328,13 +328,9 @@ enum Round {
     Until(Turn),
 }
 
-fn between(now: Timestamp, then: Timestamp) -> Duration {
-    Duration::from_millis(u64::try_from(then.0.saturating_sub(now.0)).unwrap_or(0))
-}
-
 fn sleep_until(agenda: &BTreeMap<ScheduleKey, Turn>, now: Timestamp) -> Duration {
     let times = agenda.values().filter_map(|turn| match turn {
-        Turn::At(time) => Some(between(now, *time)),
+        Turn::At(time) => Some(now.until(*time)),
         Turn::Never | Turn::Now(_) => None,
     });
     times.min().unwrap_or(SLEEP_MAX).min(SLEEP_MAX)

@@ -112,7 +112,7 @@ async fn start(
     if ended.status() == FiringStatus::Started
         && let Some(due) = &ended.due_at
     {
-        let delay = now.0 - millis(due);
+        let delay = now.0 - from_proto::time(due).0;
         metrics::histogram!(names::SCHEDULE_DELAY).record(delay.max(0) as f64 / 1000.0);
     }
     Some(ended)
@@ -167,13 +167,13 @@ fn request(key: &ScheduleKey, definition: &Definition, state: &StoredSchedule, f
 /// late has less time. For firings by hand and backfills, it is computed from the time of the request.
 fn expected_by(definition: &Definition, firing: &Firing) -> Option<quorus_engine::Timestamp> {
     let begin = if firing.cause() == FiringCause::Time { firing.scheduled_at.as_ref() } else { firing.decided_at.as_ref() };
-    definition.expect.as_ref()?.due(quorus_engine::Timestamp(millis(begin?)))
+    definition.expect.as_ref()?.due(from_proto::time(begin?))
 }
 
 /// The input of a firing's run. `None` if the schedule has none.
 pub fn input(key: &ScheduleKey, definition: &Definition, firing: &Firing) -> Result<Option<v1::Payload>, String> {
     let Some(template) = &definition.input else { return Ok(None) };
-    let nominal = quorus_engine::Timestamp(firing.scheduled_at.as_ref().map_or(0, millis));
+    let nominal = firing.scheduled_at.as_ref().map_or(quorus_engine::Timestamp(0), from_proto::time);
     let cause = match firing.cause() {
         FiringCause::Backfill => "backfill",
         FiringCause::Manual => "manual",
@@ -225,8 +225,4 @@ pub(crate) async fn stop(context: &Arc<ServiceContext>, key: &ScheduleKey, state
         // If the run has ended in the meantime, the next read will show that.
         Err(status) => !comes_back(&status),
     }
-}
-
-fn millis(time: &prost_types::Timestamp) -> i64 {
-    time.seconds * 1000 + i64::from(time.nanos) / 1_000_000
 }

@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 
+pub use quorus_engine::host_of as host;
 use reqwest::Url;
 
 /// Why a node can't call a URL. The error never contains the text of the URL, which may have a
@@ -24,12 +25,6 @@ pub enum NoHttpUrl {
 pub fn parse(text: &str) -> Result<Url, NoHttpUrl> {
     let url = Url::parse(text).map_err(|error| NoHttpUrl::Unreadable(error.to_string()))?;
     if matches!(url.scheme(), "http" | "https") && url.has_host() { Ok(url) } else { Err(NoHttpUrl::NotHttp) }
-}
-
-/// The host of a URL in the form that rules use: lower case, without port, without a dot at the
-/// end, and without the brackets of an IPv6 address.
-pub fn host(url: &Url) -> String {
-    quorus_engine::host_of(url)
 }
 
 /// The IP address in a URL; `None` if the URL has a host name.

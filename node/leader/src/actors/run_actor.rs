@@ -22,7 +22,7 @@ use std::{
 
 use bytes::Bytes;
 use quorus_engine::{
-    ApprovalsBehind, Command, Context, Decision, Event, EventKind, NextState, Outcome, Plan, Rejection, Run, RunUid, StepStatus,
+    ApprovalsBehind, Command, Context, Decision, Event, EventKind, Millis, NextState, Outcome, Plan, Rejection, Run, RunUid, StepStatus,
     decide_with_state,
 };
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
@@ -46,7 +46,6 @@ use super::{
     proposer::Proposer,
     results::{FirstEnd, fails_change, first_result},
     shard::LeaderContext,
-    task::millis,
     timers::TimerMessage,
 };
 use crate::{
@@ -322,8 +321,8 @@ impl RunState {
         let mut context = Context {
             now,
             seed: context.next_seed(),
-            lease: millis(context.dispatcher.times().lease),
-            cancel_grace: millis(context.cancel_grace),
+            lease: Millis::of(context.dispatcher.times().lease),
+            cancel_grace: Millis::of(context.cancel_grace),
             run_bytes_max: context.run_bytes_max,
             allow_unverified: context.system.allows_unverified_approvals(),
             parks,

@@ -58,7 +58,7 @@ pub(crate) fn task(
         in_doubt: state.in_doubt && state.failures + state.preemptions > 0,
         fails_on_crash: task.fail_on_crash,
         has_compensation: planned.compensation.is_some(),
-        cancel_grace_ms: task.assured_grace(millis(cancel_grace)).map_or(0, |grace| grace.0),
+        cancel_grace_ms: task.assured_grace(Millis::of(cancel_grace)).map_or(0, |grace| grace.0),
         // The caller adds what comes from the history.
         ..v1::Task::default()
     })
@@ -76,12 +76,8 @@ pub(crate) fn stop_request(
     let Some((plan, task)) = plan.and_then(|plan| Some((plan, plan.planned(step)?.kind.task()?))) else {
         return StopRequest::new(reason, default, true);
     };
-    let grace = task.grace(millis(default), has_timed_out);
+    let grace = task.grace(Millis::of(default), has_timed_out);
     StopRequest::new(reason, Duration::from_millis(grace.0), task.is_awaited(plan, is_child_run))
-}
-
-pub(super) fn millis(duration: Duration) -> Millis {
-    Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Identifies a step of a run.

@@ -268,14 +268,14 @@ impl PermitPort {
         let shards = inner.system.cluster().map(|cluster| cluster.shard_count).ok_or_else(no_leader)?;
         let times = inner.dispatcher.times();
         // The clock of an earlier coordinator may have been behind this one.
-        let wall = inner.clock.now().minus(millis(times.clock_offset_max));
-        let now = millis(inner.born.elapsed());
+        let wall = inner.clock.now().minus(Millis::of(times.clock_offset_max));
+        let now = Millis::of(inner.born.elapsed());
         let own_time = |time: Timestamp| Millis(now.0.saturating_add(u64::try_from(time.0.saturating_sub(wall.0)).unwrap_or(0)));
         let stored = inner.system.rate_buckets().map_err(|error| errors::internal(&error))?;
         let reserved = tenure.reserves.then(|| stored.into_iter().map(|(limit, full_at)| (limit, own_time(full_at))).collect());
         let times = CoordinatorTimes {
-            settle: millis(times.election_max * 2 + ANSWERS_WITHIN),
-            quiet: millis(times.lease.mul_f64(1.1) + times.election_max * 2 + ANSWERS_WITHIN),
+            settle: Millis::of(times.election_max * 2 + ANSWERS_WITHIN),
+            quiet: Millis::of(times.lease.mul_f64(1.1) + times.election_max * 2 + ANSWERS_WITHIN),
         };
         *coordinator = Some((tenure, LimitCoordinator::new(times, now, shards, reserved)));
         Ok(())
@@ -287,7 +287,7 @@ impl PermitPort {
         let (group, tenure) = self.tenure()?;
         let mut coordinator = self.inner.coordinator.lock();
         let (_, coordinator) = coordinator.as_mut().filter(|(of, _)| *of == tenure).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
-        let now = millis(self.inner.born.elapsed());
+        let now = Millis::of(self.inner.born.elapsed());
         let result = act(now, coordinator);
         if let Some(reservations) = coordinator.begin_reserving(now) {
             quorus_tasks::short("reservation", self.clone().reserve(group, tenure, reservations));
@@ -298,7 +298,7 @@ impl PermitPort {
     /// Stores reservations in group 0, and tells the coordinator the result.
     async fn reserve(self, group: Group, tenure: Tenure, reservations: Reservations) {
         let inner = &*self.inner;
-        let (now, wall) = (millis(inner.born.elapsed()), inner.clock.now());
+        let (now, wall) = (Millis::of(inner.born.elapsed()), inner.clock.now());
         let buckets = reservations.iter().map(|(limit, full_at)| (limit.clone(), wall.plus(Millis(full_at.0.saturating_sub(now.0)))));
         let command = SystemCommand::Flow(FlowCommand::ReserveTokens { buckets: buckets.collect() });
         let is_stored = group.propose(tenure.term, command.encode(wall, inner.system.format())).await.is_ok();
@@ -378,10 +378,6 @@ impl PermitPort {
 
 async fn wait(changed: &Notify, most: Duration) {
     tokio::time::timeout(most, changed.notified()).await.ok();
-}
-
-fn millis(duration: Duration) -> Millis {
-    Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn group_to_proto(limits: &[LimitRef], group: &PermitGroup) -> peer::PermitGroup {

@@ -90,8 +90,9 @@ pub(crate) fn count_expressions(path: &str, template: &serde_json::Value, sum: &
 }
 
 /// Compiles a stored definition of this size without holding up other tasks.
-pub(crate) fn compile_stored<T>(bytes: usize, compile: impl FnOnce() -> T) -> T {
-    if bytes <= INLINE_BYTES_MAX { compile() } else { aside::blocking(compile) }
+pub(crate) fn compile_stored<T>(bytes: usize, compile: impl FnOnce() -> Result<T, Vec<Problem>>) -> Result<T, String> {
+    let compiled = if bytes <= INLINE_BYTES_MAX { compile() } else { aside::blocking(compile) };
+    compiled.map_err(|problems| problems.into_iter().map(|problem| problem.message).collect::<Vec<_>>().join("; "))
 }
 
 /// Sorts the keys of a template, so that templates with the same meaning have the same text.

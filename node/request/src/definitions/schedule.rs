@@ -90,10 +90,8 @@ pub fn canonical(schedule: &Schedule) -> (Bytes, Bytes) {
 pub fn decode(bytes: Bytes) -> Result<(Schedule, Definition), String> {
     let size = bytes.len();
     let schedule = Schedule::decode(bytes).map_err(|error| error.to_string())?;
-    match resource::compile_stored(size, || compiled(&schedule, true)) {
-        Ok(definition) => Ok((schedule, definition)),
-        Err(problems) => Err(problems.into_iter().map(|problem| problem.message).collect::<Vec<_>>().join("; ")),
-    }
+    let definition = resource::compile_stored(size, || compiled(&schedule, true))?;
+    Ok((schedule, definition))
 }
 
 /// Checks a definition and compiles it.

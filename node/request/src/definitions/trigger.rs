@@ -118,10 +118,8 @@ pub fn canonical(trigger: &Trigger) -> (Bytes, Bytes) {
 pub fn decode(bytes: Bytes) -> Result<(Trigger, Definition), String> {
     let size = bytes.len();
     let trigger = Trigger::decode(bytes).map_err(|error| error.to_string())?;
-    match resource::compile_stored(size, || compiled(&trigger, true)) {
-        Ok(definition) => Ok((trigger, definition)),
-        Err(problems) => Err(problems.into_iter().map(|problem| problem.message).collect::<Vec<_>>().join("; ")),
-    }
+    let definition = resource::compile_stored(size, || compiled(&trigger, true))?;
+    Ok((trigger, definition))
 }
 
 /// Checks a definition and compiles it.

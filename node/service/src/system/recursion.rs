@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use quorus_engine::{Plan, indirect_recursions};
 use quorus_language::applying::children;
 use quorus_node_request::{
+    definitions::resource,
     definitions::trigger::{Definition, Source, decode},
     wire::errors,
 };
@@ -20,14 +21,7 @@ pub fn warnings(context: &ServiceContext, state: &quorus_node_state::system::Dra
         let version = state.workflow(&plan.namespace, name, 0).ok()?.filter(|version| !version.is_damaged())?;
         context.plans.compile(&version.digest, version.workflow).ok()
     };
-    let warning = |problem: quorus_engine::Problem| v1::Problem {
-        path: problem.path,
-        code: problem.code.to_owned(),
-        message: problem.message,
-        hint: problem.hint.unwrap_or_default().text,
-        warning: true,
-        ..v1::Problem::default()
-    };
+    let warning = |problem: quorus_engine::Problem| v1::Problem { warning: true, ..resource::wire(problem) };
     indirect_recursions(plan, find).into_iter().map(warning).collect()
 }
 

@@ -122,6 +122,11 @@ impl Timestamp {
         Self(self.0.saturating_add(i64::try_from(duration.0).unwrap_or(i64::MAX)))
     }
 
+    /// The duration until `later`; zero if that is earlier.
+    pub fn until(self, later: Self) -> std::time::Duration {
+        std::time::Duration::from_millis(u64::try_from(later.0.saturating_sub(self.0)).unwrap_or(0))
+    }
+
     /// The time `duration` earlier, saturating.
     pub fn minus(self, duration: Millis) -> Self {
         Self(self.0.saturating_sub(i64::try_from(duration.0).unwrap_or(i64::MAX)))
@@ -137,6 +142,13 @@ impl fmt::Display for Timestamp {
 /// A duration in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);
+
+impl Millis {
+    /// The whole milliseconds of a duration, saturating.
+    pub fn of(duration: std::time::Duration) -> Self {
+        Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+    }
+}
 
 /// In the largest unit that needs no fraction, as in a definition: `90s`, `2h`.
 impl std::fmt::Display for Millis {

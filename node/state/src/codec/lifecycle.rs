@@ -15,7 +15,8 @@ use super::{
     principal_from_proto, principal_to_proto, run_status_from_proto, run_status_to_proto, status::by_number,
 };
 
-pub(crate) fn uid_to_proto(uid: RunUid) -> Bytes {
+/// Converts the uid of a run to a bytes field.
+pub fn uid_to_proto(uid: RunUid) -> Bytes {
     Bytes::copy_from_slice(&uid.to_bytes())
 }
 

@@ -43,8 +43,8 @@ pub(crate) use event::decode_event_with;
 pub use event::{VALUE_BYTES_MIN, decode_event, decode_event_of, encode_event, encode_event_of};
 pub use head::{HeadNotes, decode_head, encode_head};
 pub use info::{decode_info, encode_info_without_input, info_from_proto, info_to_proto};
-pub use lifecycle::{decode_signal, encode_signal};
-pub(crate) use lifecycle::{uid_from_proto, uid_to_proto};
+pub(crate) use lifecycle::uid_from_proto;
+pub use lifecycle::{decode_signal, encode_signal, uid_to_proto};
 pub(crate) use named::encode_named;
 pub use named::{decode_named, decode_record, encode_record};
 pub use status::{

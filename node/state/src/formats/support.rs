@@ -64,7 +64,7 @@ impl SupportRecord {
     /// The record of a program that reads `newest` and runs at the time `now`. `stored` is the
     /// previous record.
     fn at(stored: Option<Self>, newest: Format, now: Timestamp) -> Self {
-        let goes_on = stored.filter(|stored| stored.newest == newest && between(stored.last, now) < GAP);
+        let goes_on = stored.filter(|stored| stored.newest == newest && stored.last.until(now) < GAP);
         Self { newest, since: goes_on.map_or(now, |stored| stored.since.min(now)), last: now }
     }
 
@@ -97,7 +97,7 @@ impl OwnSupport {
         if crash_point::keeps_formats_quiet() {
             return Support::default();
         }
-        let newest_for = between(self.noted.lock().since, self.clock.now());
+        let newest_for = self.noted.lock().since.until(self.clock.now());
         Support { formats: Format::readable().map(Format::number).collect(), newest_for }
     }
 
@@ -108,7 +108,7 @@ impl OwnSupport {
     pub fn note(&self) -> Result<(), DiskError> {
         let now = self.clock.now();
         let mut noted = self.noted.lock();
-        if between(noted.last, now) >= NOTED_EVERY {
+        if noted.last.until(now) >= NOTED_EVERY {
             noted.last = now;
             write(&*self.disk, *noted)?;
         }
@@ -121,10 +121,6 @@ fn write(disk: &dyn Disk, noted: SupportRecord) -> Result<(), DiskError> {
     batch.put(Table::Meta, identity::key(KEY), noted.encode());
     // A power failure can lose this update. Then a restart counts from an older one.
     disk.write(batch, Durability::Buffered)
-}
-
-fn between(earlier: Timestamp, later: Timestamp) -> Duration {
-    Duration::from_millis(u64::try_from(later.0.saturating_sub(earlier.0)).unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_text as text;
 
-use crate::parts::{Tone, run_tone, run_words};
+use crate::parts::{Tone, run_tone};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
@@ -50,7 +50,7 @@ impl State {
 
     pub(crate) fn words(self) -> String {
         match self {
-            Self::Status(status) => run_words(status),
+            Self::Status(status) => quorus_views::states::run_status(status),
             Self::Approval => "waits for approval".to_owned(),
         }
     }

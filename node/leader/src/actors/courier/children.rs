@@ -14,12 +14,12 @@ use quorus_node_request::{
     labels,
     wire::errors::{self, reason},
 };
-use quorus_node_state::store::digest;
+use quorus_node_state::{codec::uid_to_proto, store::digest};
 use quorus_proto::{peer, v1};
 use tokio::sync::RwLock;
 use tonic::Status;
 
-use super::deliver::{DeliveryContext, DeliveryError, DeliveryStatus, uid_bytes};
+use super::deliver::{DeliveryContext, DeliveryError, DeliveryStatus};
 use crate::actors::OutboxEntry;
 
 /// From this depth on, the start of a child run asks whether the highest run above it is stopped. Most workflows are not
@@ -60,7 +60,7 @@ impl DeliveryContext {
                 }
                 let mut run = self.child_run(&info, step, &state, child);
                 if let Some(root) = ancestry.root {
-                    (run.root_run_id, run.root_uid) = (root.run_id, uid_bytes(root.uid));
+                    (run.root_run_id, run.root_uid) = (root.run_id, uid_to_proto(root.uid));
                 }
                 let starts = self.starts.of(entry.uid);
                 let mut under_way = Some(starts.read().await);
@@ -131,7 +131,7 @@ impl DeliveryContext {
                 let request = peer::CompensateChildRequest {
                     namespace: info.namespace.clone(),
                     run_id: child.run_id.clone(),
-                    run_uid: uid_bytes(child.uid),
+                    run_uid: uid_to_proto(child.uid),
                     notify: step.to_string(),
                     reason: format!("run {} undoes its step {step}", info.run_id),
                     principal: Some(to_proto::principal(&info.principal)),
@@ -191,7 +191,7 @@ impl DeliveryContext {
         let request = peer::LookAtRunRequest {
             namespace: namespace.to_owned(),
             run_id: run_id.to_owned(),
-            run_uid: uid_bytes(uid),
+            run_uid: uid_to_proto(uid),
             child_step: String::new(),
         };
         self.clients.messages.look_at_run(request).await
@@ -203,7 +203,7 @@ impl DeliveryContext {
         peer::ChildRun {
             namespace: info.namespace.clone(),
             run_id: child.run_id.clone(),
-            run_uid: uid_bytes(child.uid),
+            run_uid: uid_to_proto(child.uid),
             workflow: child.workflow.clone(),
             version: child.version.unwrap_or(0),
             input: state.child_input().map(to_proto::payload),
@@ -222,7 +222,7 @@ impl DeliveryContext {
             key_seed: info.child_key_seed(step, state, &child.workflow).0.to_vec().into(),
             restores: info.restores,
             first_run_id: info.first_ancestor().0.to_owned(),
-            first_uid: uid_bytes(info.first_ancestor().1),
+            first_uid: uid_to_proto(info.first_ancestor().1),
             labels: labels::handed_on(&info.labels),
             ..peer::ChildRun::default()
         }

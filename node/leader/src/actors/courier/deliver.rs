@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use quorus_engine::{Command, OnConflict, Owed, RunHead, RunInfo, RunStatus, RunUid, SlotState};
+use quorus_engine::{Command, OnConflict, Owed, RunHead, RunInfo, RunStatus, SlotState};
 use quorus_node_base::{clock::Clock, crash_point, crash_point::CrashPoint};
 use quorus_node_request::wire::to_proto;
 use quorus_node_state::{
+    codec::uid_to_proto,
     formats::Format,
     slo::is_change,
     store::{ShardStore, StoreError},
@@ -158,7 +158,7 @@ impl DeliveryContext {
             step: head.notify.as_ref().map_or_else(|| parent.step.clone(), ToString::to_string),
         };
         let end = Some(to_proto::child_end(head));
-        let request = peer::ChildEndedRequest { parent: Some(parent), child_uid: uid_bytes(info.uid), end };
+        let request = peer::ChildEndedRequest { parent: Some(parent), child_uid: uid_to_proto(info.uid), end };
         self.clients.messages.child_ended(request).await?;
         crash_point::reached(CrashPoint::ParentTold);
         self.record(entry, Command::ParentNotified).await
@@ -234,7 +234,7 @@ impl DeliveryContext {
         let child = peer::ChildRun {
             namespace: by.namespace.clone(),
             run_id: run.run_id,
-            run_uid: uid_bytes(run.uid),
+            run_uid: uid_to_proto(run.uid),
             principal: Some(to_proto::principal(&by.principal)),
             ..Default::default()
         };
@@ -310,15 +310,11 @@ async fn cancel_replaced<F: Future<Output = Result<(), DeliveryError>>>(
     Ok(())
 }
 
-pub(super) fn uid_bytes(uid: RunUid) -> Bytes {
-    Bytes::copy_from_slice(&uid.to_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
 
-    use quorus_engine::Timestamp;
+    use quorus_engine::{RunUid, Timestamp};
 
     use super::*;
 

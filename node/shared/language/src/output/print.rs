@@ -1,9 +1,10 @@
 //! Converts a message back to the form that people write.
 
-use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage as _, Value as Wire};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Wire};
 use quorus_proto::v1::Workflow;
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value};
 
+use super::render::{key_text, scalar};
 use crate::{
     language::schema,
     values::{duration::format_duration, expression},
@@ -94,13 +95,7 @@ fn expression_as_duration(field: &FieldDescriptor, value: &Wire) -> Option<(Stri
 
 fn print(kind: &Kind, value: &Wire) -> Value {
     match value {
-        Wire::Bool(value) => (*value).into(),
-        Wire::I32(value) => (*value).into(),
-        Wire::I64(value) => (*value).into(),
-        Wire::U32(value) => (*value).into(),
-        Wire::U64(value) => (*value).into(),
-        Wire::F32(value) => Number::from_f64(f64::from(*value)).map_or(Value::Null, Into::into),
-        Wire::F64(value) => Number::from_f64(*value).map_or(Value::Null, Into::into),
+        Wire::Bool(_) | Wire::I32(_) | Wire::I64(_) | Wire::U32(_) | Wire::U64(_) | Wire::F32(_) | Wire::F64(_) => scalar(kind, value),
         Wire::String(value) => value.clone().into(),
         Wire::Bytes(value) => value.to_vec().into(),
         Wire::EnumNumber(number) => enum_name(kind, *number),
@@ -152,15 +147,4 @@ fn enum_name(kind: &Kind, number: i32) -> Value {
     let value = of.and_then(|of| of.get_value(number));
     let short = of.zip(value).and_then(|(of, value)| schema::short_name(of, value.name()));
     short.map_or_else(|| number.into(), Into::into)
-}
-
-fn key_text(key: &MapKey) -> String {
-    match key {
-        MapKey::Bool(key) => key.to_string(),
-        MapKey::I32(key) => key.to_string(),
-        MapKey::I64(key) => key.to_string(),
-        MapKey::U32(key) => key.to_string(),
-        MapKey::U64(key) => key.to_string(),
-        MapKey::String(key) => key.clone(),
-    }
 }
