@@ -182,17 +182,13 @@ impl NodeService for Prober {
 
     async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
         let peer = peer_of(&request);
-        match self.running.get() {
-            Some(running) => running.registrar.add(request.into_inner(), &peer).await.map(Response::new),
-            None => Err(errors::no_leader(0)),
-        }
+        let running = self.running.get().ok_or_else(|| errors::no_leader(0))?;
+        running.registrar.add(request.into_inner(), &peer).await.map(Response::new)
     }
 
     async fn share_trust(&self, request: Request<ShareTrustRequest>) -> Reply<ShareTrustResponse> {
         let peer = peer_of(&request);
-        match self.running.get() {
-            Some(running) => running.registrar.share(request.into_inner(), &peer).await.map(Response::new),
-            None => Err(errors::no_leader(0)),
-        }
+        let running = self.running.get().ok_or_else(|| errors::no_leader(0))?;
+        running.registrar.share(request.into_inner(), &peer).await.map(Response::new)
     }
 }

@@ -53,9 +53,7 @@ pub async fn discard(context: &ServiceContext, led: &LedShard, message: &v1::Dis
     let kind = quorus_engine::NoteKind::Discard(step.clone());
     let annotate = Command::Annotate { principal: from_proto::principal(message.principal.clone()), text, incident: false, kind };
     let key = RunKey::new(namespace, run_id);
-    if let Err(refusal) = ask_run(led, &key, None, Ask::Command(annotate), Some(permit)).await {
-        return Err(run_error(namespace, run_id, &refusal));
-    }
+    ask_run(led, &key, None, Ask::Command(annotate), Some(permit)).await.map_err(|refusal| run_error(namespace, run_id, &refusal))?;
     if settle(led, uid, &step, generation).await? { Ok(()) } else { Err(not_a_dead_letter(run_id, &message.step)) }
 }
 

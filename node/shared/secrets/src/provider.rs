@@ -131,9 +131,7 @@ impl Secrets {
     /// Reads a secret's file. `instead` is another way to provide the secret, for the error
     /// message.
     fn read_file(&self, name: &str, instead: &str) -> Result<String, String> {
-        let Some(folder) = &self.folder else {
-            return Err(format!("{instead}configure a folder of secrets"));
-        };
+        let folder = self.folder.as_ref().ok_or_else(|| format!("{instead}configure a folder of secrets"))?;
         let path = folder.join(name);
         let shown = path.display();
         let bytes = read_file(&path, None).map_err(|error| match error {

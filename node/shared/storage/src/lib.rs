@@ -34,9 +34,7 @@ pub fn open_with(url: &str, timeout: Option<Duration>) -> Result<(Arc<dyn Object
         let store = LocalFileSystem::new_with_prefix(folder).map_err(|error| error.to_string())?;
         return Ok((Arc::new(store.with_fsync(true).with_automatic_cleanup(true)), Path::ROOT));
     }
-    let Some(place) = url.strip_prefix("s3://") else {
-        return Err("write file:///FOLDER or s3://BUCKET/PREFIX".to_owned());
-    };
+    let place = url.strip_prefix("s3://").ok_or("write file:///FOLDER or s3://BUCKET/PREFIX")?;
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
     if bucket.is_empty() {
         return Err("the name of the bucket is missing".to_owned());

@@ -356,9 +356,8 @@ fn inside(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Strin
         };
         return format!("run {} {what}", child.run_id);
     }
-    let is_below = |other: &StepId| match plan.planned(other).and_then(|step| step.parent) {
-        Some(parent) => plan.steps[parent].id.as_str() == id.planned() && other != id,
-        None => false,
+    let is_below = |other: &StepId| {
+        plan.planned(other).and_then(|step| step.parent).is_some_and(|parent| plan.steps[parent].id.as_str() == id.planned() && other != id)
     };
     let items =
         run.steps.iter().filter(|(other, state)| state.status.is_open() && other.as_item().is_some_and(|(of, _)| of == *id)).count();

@@ -7,9 +7,7 @@ pub(in crate::decide) fn lease(decider: &mut Decider<'_, '_, '_>, step: &StepId,
     decider.alive()?;
     let instance = decider.instance(step)?;
     let is_queued = decider.draft.current(&instance).is_some_and(|state| state.status == StepStatus::Queued);
-    let Some(task) = instance.step.kind.task().filter(|_| is_queued) else {
-        return Err(Rejection::NotQueued(step.clone()));
-    };
+    let task = instance.step.kind.task().filter(|_| is_queued).ok_or_else(|| Rejection::NotQueued(step.clone()))?;
     decider.not_paused()?;
     if decider.is_held_back(&instance) {
         return Err(Rejection::HeldBack(step.clone()));
