@@ -5,11 +5,12 @@
 //! of endpoints, with the endpoint to begin with. It only affects the order in which nodes are
 //! asked. So errors of reading or writing it are ignored.
 
-use std::{fs, io, path::PathBuf};
+use std::{fs, io};
 
 use super::private;
 use crate::tools::context;
 
+const FILE: &str = "answered";
 /// Filters of logs name this target.
 const LOG: &str = "quorus::cli::base::answered";
 
@@ -18,7 +19,7 @@ const LINES_MAX: usize = 16;
 
 /// The endpoint that a command should ask first. `None` if none is remembered.
 pub(crate) fn recall(endpoints: &[String]) -> Option<String> {
-    find(&fs::read_to_string(path()?).ok()?, &endpoints.join(","))
+    find(&fs::read_to_string(context::beside(FILE)?).ok()?, &endpoints.join(","))
 }
 
 /// Stores the endpoint that the next command should ask first.
@@ -29,7 +30,7 @@ pub(crate) fn remember(endpoints: &[String], address: &str) {
 }
 
 fn write(endpoints: &str, address: &str) -> io::Result<()> {
-    let Some(path) = path() else { return Ok(()) };
+    let Some(path) = context::beside(FILE) else { return Ok(()) };
     let before = fs::read_to_string(&path).unwrap_or_default();
     private::replace(&path, &with(&before, endpoints, address))
 }
@@ -43,14 +44,6 @@ fn find(text: &str, endpoints: &str) -> Option<String> {
 fn with(text: &str, endpoints: &str, address: &str) -> String {
     let others = text.lines().filter(|line| line.split_once('\t').is_some_and(|(known, _)| known != endpoints));
     std::iter::once(format!("{endpoints}\t{address}").as_str()).chain(others).take(LINES_MAX).map(|line| format!("{line}\n")).collect()
-}
-
-/// Path of the file `answered`. `None` if the file of contexts is a device:
-/// `QUORUS_CONTEXTS=/dev/null` means that nothing may be stored.
-fn path() -> Option<PathBuf> {
-    let contexts = context::path()?;
-    let plain = fs::metadata(&contexts).map_or(true, |found| found.is_file());
-    plain.then(|| contexts.with_file_name("answered"))
 }
 
 #[cfg(test)]

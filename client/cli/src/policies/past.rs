@@ -8,7 +8,8 @@ use std::{
 };
 
 use quorus_engine::{
-    Ancestry, ENCRYPTED_MARKER, Payload, Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, Run, RunInfo, StepId, Timestamp,
+    Ancestry, ENCRYPTED_MARKER, Payload, Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, REDACTED, Run, RunInfo, StepId,
+    Timestamp,
 };
 use quorus_sdk::{
     Client,
@@ -24,8 +25,6 @@ use crate::base::Failure;
 
 /// Number of events in a page. Nodes return no more.
 const EVENTS: u32 = 1000;
-/// The text that the API shows in place of a value that it hides.
-const REDACTED: &str = "[redacted]";
 /// A version that was applied this much later than a run began is not that of the run. The clocks of nodes differ less.
 const CLOCKS_DIFFER_MS: i64 = 5000;
 

@@ -1,6 +1,7 @@
 //! `quorus trust`: shows which nodes have a certificate, and replaces their intermediate CA and its root.
 
 use clap::Subcommand;
+use quorus_engine::BUILTIN_QUEUE;
 use quorus_sdk::{
     Client,
     v1::{
@@ -65,9 +66,6 @@ pub(crate) struct RotateArgs {
     #[arg(long, requires = "breaks")]
     yes: bool,
 }
-
-/// The queue of the workers inside of nodes.
-const BUILTIN_QUEUE: &str = "quorus.builtin";
 
 /// Arguments of `quorus nodes token`.
 #[derive(Debug, clap::Args)]

@@ -144,6 +144,14 @@ pub(crate) fn path() -> Option<PathBuf> {
     Some(folder.join("quorus/config.yaml"))
 }
 
+/// Path of a file beside that of the contexts. `None` if the environment names no folder for it, or if the file of contexts is a
+/// device: `QUORUS_CONTEXTS=/dev/null` means that nothing may be stored.
+pub(crate) fn beside(name: &str) -> Option<PathBuf> {
+    let contexts = path()?;
+    let plain = contexts.metadata().map_or(true, |found| found.is_file());
+    plain.then(|| contexts.with_file_name(name))
+}
+
 pub(crate) fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     let mut contexts = Contexts::load()?;
     match command {

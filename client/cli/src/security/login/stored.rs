@@ -19,6 +19,7 @@ use crate::{
     tools::context,
 };
 
+const FILE: &str = "logins.json";
 /// A token is renewed when it expires in less than this time.
 const RENEW_BEFORE: Duration = Duration::from_secs(60);
 
@@ -82,7 +83,7 @@ pub(super) fn expiry(token: &str) -> Option<SystemTime> {
 
 /// The login for a cluster. `cluster` is the text of its endpoints.
 pub(super) fn read(cluster: &str) -> Option<Login> {
-    all(&path()?).remove(cluster)
+    all(&context::beside(FILE)?).remove(cluster)
 }
 
 /// All stored logins, locked against changes by other processes.
@@ -96,7 +97,7 @@ pub(super) struct Logins {
 impl Logins {
     /// Locks the logins and reads them. Waits while another process has the lock.
     pub(super) async fn lock() -> Result<Self, Failure> {
-        let Some(path) = path() else {
+        let Some(path) = context::beside(FILE) else {
             return Err(Failure::error("there is no folder for the login").hint("set HOME, XDG_CONFIG_HOME or QUORUS_CONTEXTS"));
         };
         let file = path.with_extension("lock");
@@ -132,13 +133,6 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
 
 fn all(path: &Path) -> BTreeMap<String, Login> {
     fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
-}
-
-/// Path of the file with the logins. `None` if the environment names no folder for it.
-fn path() -> Option<PathBuf> {
-    let contexts = context::path()?;
-    let plain = fs::metadata(&contexts).map_or(true, |found| found.is_file());
-    plain.then(|| contexts.with_file_name("logins.json"))
 }
 
 #[cfg(test)]

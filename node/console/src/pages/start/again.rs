@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use quorus_engine::REDACTED;
 use quorus_node_request::labels;
 use quorus_proto::{REFERENCE_ENCODING, v1};
 use serde_json::Value;
 use tonic::Status;
 
 use crate::{params::Params, visitor::Visitor};
-
-/// What the API shows in place of a value that the visitor may not see.
-const REDACTED: &str = "[redacted]";
 
 /// The run that is started again.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, ptr};
 use serde_json::Value;
 
 /// Text that replaces a hidden value.
-pub(crate) const REDACTED: &str = "[redacted]";
+pub const REDACTED: &str = "[redacted]";
 
 /// True if a schema marks anything as `writeOnly`. Otherwise its values don't need to be searched.
 pub fn has_write_only(schema: &Value) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorus_engine::ENCRYPTED_MARKER;
+use quorus_engine::{ENCRYPTED_MARKER, REDACTED};
 use quorus_proto::{REFERENCE_ENCODING, v1::Payload};
 use quorus_text as text;
 use serde::Serialize;
@@ -13,8 +13,6 @@ const LISTED_MAX: usize = 20;
 /// The longest text for a value, in characters, and how many of them stand before the first difference.
 const TEXT_MAX: usize = 160;
 const BEFORE_DIFFERENCE: usize = 30;
-/// What the API has in place of a value that the caller may not see.
-const REDACTED: &str = "[redacted]";
 /// The beginning of the encoding of an encrypted payload that is not JSON.
 const ENCRYPTED_ENCODING: &str = "quorus-encrypted+";
 
