@@ -13,7 +13,7 @@ use quorus_node_state::{
     },
     codec,
     formats::Format,
-    system::{Backup, SystemAnswer, SystemCommand},
+    system::{Backup, SystemCommand},
 };
 use quorus_proto::{
     log,
@@ -142,10 +142,7 @@ impl Api {
     ) -> Result<bool, Status> {
         let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
         let command = SystemCommand::SetBackup(log::SetBackup { settings, principal });
-        match self.context.port.propose_for(request_context, &command).await? {
-            SystemAnswer::ClusterChanged { changed } => Ok(changed),
-            _ => Err(errors::outcome_unknown()),
-        }
+        super::node_change::cluster_changed(&self.context.port.propose_for(request_context, &command).await?)
     }
 }
 

@@ -10,7 +10,7 @@ use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, error
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
-    system::{ClusterInfo, SystemAnswer, SystemCommand},
+    system::{ClusterInfo, SystemCommand},
 };
 use quorus_proto::v1::{self, cluster_service_client::ClusterServiceClient, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
@@ -211,10 +211,8 @@ impl ClusterService for Api {
         errors::check_format("unverified approvals can be changed", Format::V2, active)?;
         node_change::check_reason(context, &reason)?;
         let command = SystemCommand::SetUnverifiedApprovals { allow, principal: from_proto::principal(principal), reason };
-        match context.port.propose_for(&request_context, &command).await? {
-            SystemAnswer::ClusterChanged { changed } => Ok(Response::new(v1::SetUnverifiedApprovalsResponse { changed })),
-            _ => Err(errors::outcome_unknown()),
-        }
+        let changed = node_change::cluster_changed(&context.port.propose_for(&request_context, &command).await?)?;
+        Ok(Response::new(v1::SetUnverifiedApprovalsResponse { changed }))
     }
 }
 

@@ -84,10 +84,8 @@ impl Api {
         let is_known = |region: &String| cluster.nodes.values().any(|node| node.labels.get("region") == Some(region));
         let unknown = regions.iter().filter(|region| !is_known(region)).cloned().collect();
         let change = MembersChange::SetLeaderRegions { regions };
-        match context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await? {
-            SystemAnswer::ClusterChanged { changed } => Ok(v1::SetLeaderRegionsResponse { changed, unknown }),
-            _ => Err(errors::outcome_unknown()),
-        }
+        let changed = cluster_changed(&context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await?)?;
+        Ok(v1::SetLeaderRegionsResponse { changed, unknown })
     }
 }
 
@@ -102,6 +100,12 @@ pub(super) fn check_reason(context: &ServiceContext, text: &str) -> Result<(), S
     }
     let what = "has more than 2 MiB together with the stored reasons of nodes and unverified approvals; use at most 4096 characters";
     Err(errors::invalid_field("reason", what))
+}
+
+/// Whether a command of group 0 has changed the cluster.
+pub(crate) fn cluster_changed(answer: &SystemAnswer) -> Result<bool, Status> {
+    let SystemAnswer::ClusterChanged { changed } = answer else { return Err(errors::outcome_unknown()) };
+    Ok(*changed)
 }
 
 /// Refuses a change that older formats can't store.

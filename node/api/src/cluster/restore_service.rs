@@ -11,7 +11,7 @@ use quorus_node_request::{
 use quorus_node_state::{
     archive::SupersededFile,
     store::StoreError,
-    system::{HoldChange, SystemAnswer, SystemCommand, SystemStore},
+    system::{HoldChange, SystemCommand, SystemStore},
 };
 use quorus_proto::{
     log,
@@ -87,15 +87,11 @@ impl RestoreService for Api {
         }
         let shift = message.overdue() == OverdueTimers::Shift;
         let command = SystemCommand::ChangeHold(HoldChange::Release { shift });
-        match self.context.port.propose_for(&request_context, &command).await? {
-            SystemAnswer::ClusterChanged { changed } => {
-                if changed {
-                    tracing::info!(by = from_proto::principal(message.principal).subject, shift, "the cluster was released");
-                }
-                Ok(Response::new(v1::ReleaseClusterResponse { changed }))
-            }
-            _ => Err(errors::outcome_unknown()),
+        let changed = super::node_change::cluster_changed(&self.context.port.propose_for(&request_context, &command).await?)?;
+        if changed {
+            tracing::info!(by = from_proto::principal(message.principal).subject, shift, "the cluster was released");
         }
+        Ok(Response::new(v1::ReleaseClusterResponse { changed }))
     }
 }
 

@@ -10,7 +10,7 @@ use quorus_node_base::{
 use quorus_node_request::wire::{RequestContext, SameName, errors, errors::reason, to_proto};
 use quorus_node_state::{
     formats::Format,
-    system::{ClusterInfo, RootInfo, SystemAnswer, SystemCommand, TrustChange},
+    system::{ClusterInfo, RootInfo, SystemCommand, TrustChange},
 };
 use quorus_proto::v1::{self, trust_service_server::TrustService};
 use rustls::pki_types::CertificateDer;
@@ -134,10 +134,8 @@ impl Api {
     }
 
     pub(crate) async fn change_trust(&self, request_context: &RequestContext, change: TrustChange) -> Result<bool, Status> {
-        match self.context.port.propose_for(request_context, &SystemCommand::ChangeTrust(change)).await? {
-            SystemAnswer::ClusterChanged { changed } => Ok(changed),
-            _ => Err(errors::outcome_unknown()),
-        }
+        let answer = self.context.port.propose_for(request_context, &SystemCommand::ChangeTrust(change)).await?;
+        crate::cluster::node_change::cluster_changed(&answer)
     }
 }
 
