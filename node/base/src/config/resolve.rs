@@ -26,9 +26,7 @@ pub struct Resolved {
 /// `problems` are the mistakes that were found when the layers were read.
 pub fn resolve(layers: impl IntoIterator<Item = Layer>, problems: Vec<Problem>) -> Result<Resolved, Invalid> {
     let mut given = Layer::new();
-    for layer in layers {
-        given.extend(layer);
-    }
+    given.extend(layers.into_iter().flatten());
     let mut reader = Reader { given, problems, values: BTreeMap::new() };
     let config = reader.config();
     if !reader.problems.is_empty() {

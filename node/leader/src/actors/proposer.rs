@@ -168,10 +168,7 @@ async fn send(group: &Group, term: u64, system: &SystemStore, proposals: Vec<Pro
         let mut place = 0;
         for (batches, done) in waiters {
             let result = match &answer {
-                Ok(answers) => match answers.get(place..place + batches) {
-                    Some(answers) => all_applied(answers),
-                    None => Err(ProposeError::OutcomeUnknown),
-                },
+                Ok(answers) => answers.get(place..place + batches).ok_or(ProposeError::OutcomeUnknown).and_then(all_applied),
                 Err(error) => Err(error.clone()),
             };
             place += batches;

@@ -16,13 +16,10 @@ use super::{
     reader::Reader,
 };
 use crate::codec::CodecError;
+pub(crate) use crate::codec::uid_to_proto as encode;
 
 pub(crate) fn key(group: GroupId, namespace: &str, run_id: &str) -> Bytes {
     KeyWriter::new(group, Family::Id, namespace.len() + 1 + run_id.len()).text(namespace).last(run_id.as_bytes()).finish()
-}
-
-pub(crate) fn encode(uid: RunUid) -> Bytes {
-    Bytes::copy_from_slice(&uid.to_bytes())
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<RunUid, StoreError> {
