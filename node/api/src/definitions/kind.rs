@@ -83,7 +83,7 @@ pub(crate) async fn apply<K: Kind, R>(
     let (request_context, kind) = (RequestContext::of(&request), applying::Kind::of::<K>());
     let (definition, principal) = parts(request.into_inner());
     let _permit = context.admission.change()?;
-    let mut definition = definition.ok_or_else(|| errors::invalid(vec![(kind.noun.into(), "is required".into())]))?;
+    let mut definition = definition.ok_or_else(|| errors::invalid_field(kind.noun, "is required"))?;
     check(context, &definition).await?;
     let metadata = definition.metadata();
     if !kind.is_shared {

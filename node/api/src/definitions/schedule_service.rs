@@ -203,9 +203,7 @@ impl ScheduleService for Api {
         fill_request_id(&mut message.request_id)?;
         let _permit = self.context.admission.change()?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
-        if OverlapPolicy::try_from(message.overlap).is_err() {
-            return Err(errors::invalid(vec![("overlap".into(), "is not a policy that this version knows".into())]));
-        }
+        errors::must(OverlapPolicy::try_from(message.overlap).is_ok(), "overlap", "is not a policy that this version knows")?;
         let state = self.existing_schedule(&key).await?;
         owned(&key, &state).decide(&self.context)?;
         let definition = self.compiled_schedule(&state)?;
@@ -257,7 +255,7 @@ impl ScheduleService for Api {
         let _permit = self.context.admission.read()?;
         let before = match page_token.as_str() {
             "" => u64::MAX,
-            token => token.parse().map_err(|_| errors::invalid(vec![("page_token".into(), "is not one that a list returned".into())]))?,
+            token => token.parse().map_err(|_| errors::invalid_field("page_token", "is not one that a list returned"))?,
         };
         let key = ScheduleKey::new(namespace, name);
         self.existing_schedule(&key).await?;
@@ -363,7 +361,7 @@ impl Api {
         match OverlapPolicy::try_from(asked) {
             Ok(OverlapPolicy::Unspecified) => Ok(self.compiled_schedule(&self.existing_schedule(key).await?)?.overlap),
             Ok(policy) => Ok(schedule::stored_policy(policy)),
-            Err(_) => Err(errors::invalid(vec![("overlap".into(), "is not a policy that this version knows".into())])),
+            Err(_) => Err(errors::invalid_field("overlap", "is not a policy that this version knows")),
         }
     }
 }
@@ -446,7 +444,7 @@ fn times_of(definition: &Definition, after: Timestamp, until: Timestamp) -> Resu
     let count = definition.timing.span(after, until, backfill::TIMES_MAX + 1).map_or(0, |(_, count)| count);
     if count > backfill::TIMES_MAX {
         let message = format!("has more than {} times; split the backfill into parts", backfill::TIMES_MAX);
-        return Err(errors::invalid(vec![("until".into(), message)]));
+        return Err(errors::invalid_field("until", message));
     }
     Ok((count, local_times(definition, 0, after, NEXT_MAX, Some(until))))
 }
@@ -466,10 +464,7 @@ fn fill_request_id(request_id: &mut String) -> Result<(), Status> {
     if request_id.is_empty() {
         *request_id = uuid::Uuid::new_v4().to_string();
     }
-    if request_id.len() > limits::NAME_CHARS_MAX {
-        return Err(errors::invalid(vec![("request_id".into(), "has at most 200 characters".into())]));
-    }
-    Ok(())
+    errors::must(request_id.len() <= limits::NAME_CHARS_MAX, "request_id", "has at most 200 characters")
 }
 
 fn not_found(key: &ScheduleKey) -> Status {

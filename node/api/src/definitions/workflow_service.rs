@@ -167,7 +167,7 @@ impl WorkflowService for Api {
         let _permit = self.context.admission.read()?;
         let before = match page_token.as_str() {
             "" => 0,
-            token => token.parse().map_err(|_| errors::invalid(vec![("page_token".into(), "is not one that a list returned".into())]))?,
+            token => token.parse().map_err(|_| errors::invalid_field("page_token", "is not one that a list returned"))?,
         };
         let limit = limits::page_size(page_size);
         let find = || self.context.system.list_versions(&namespace, &name, before, limit).map_err(|error| errors::internal(&error));

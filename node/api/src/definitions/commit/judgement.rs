@@ -317,7 +317,7 @@ fn check_size(workflow_bytes: usize) -> Result<(), Status> {
     let max = scale::limit(WORKFLOW_BYTES_MAX);
     if workflow_bytes > max {
         let what = format!("have more than {} MiB with their copies of templates; divide them into several sets, {OR_RAISE}", max >> 20);
-        return Err(errors::invalid(vec![("commit.definitions".to_owned(), what)]));
+        return Err(errors::invalid_field("commit.definitions", what));
     }
     Ok(())
 }
@@ -330,10 +330,8 @@ fn broken(error: StoreError) -> Status {
 fn definitions(commit: &v1::Commit, home: &str) -> Result<Vec<(DefinitionKey, Definition)>, Status> {
     let invalid = |field: &str, what: String| errors::invalid(vec![(format!("commit.{field}"), what)]);
     if !(1..=DEFINITIONS_MAX).contains(&commit.definitions.len()) {
-        return Err(invalid(
-            "definitions",
-            format!("has {}, and must have 1 to {DEFINITIONS_MAX}; divide them into several sets", commit.definitions.len()),
-        ));
+        let what = format!("has {}, and must have 1 to {DEFINITIONS_MAX}; divide them into several sets", commit.definitions.len());
+        return Err(invalid("definitions", what));
     }
     if commit.set.len() > limits::NAME_CHARS_MAX || (commit.prune && commit.set.is_empty()) {
         return Err(invalid("set", format!("must have at most {} characters, and is required to prune", limits::NAME_CHARS_MAX)));
