@@ -184,7 +184,7 @@ async fn a_damaged_workflow_stays_in_its_set_and_fails_neither_quotas_nor_its_us
         [("Schedule", "cron: '0 0 1 1 *', run: {workflow: large}"), ("Trigger", "after: {workflows: [other]}, start: {workflow: large}")];
     let users =
         users.map(|(kind, spec)| format!("---\napi_version: quorus/v1\nkind: {kind}\nmetadata: {{name: user}}\nspec: {{{spec}}}\n"));
-    let printed = sync(&cluster, "git", &(workflow("other", "1") + &users.concat())).unwrap();
+    let printed = sync(&cluster, "git", &[workflow("other", "1"), users.concat()].concat()).unwrap();
     assert!(printed.contains("workflow default/large has damaged data"), "{printed}");
     let refusal = sync(&cluster, "ci", &workflow("large", "1")).unwrap_err();
     assert!(refusal.contains("belongs to set `git`"), "{refusal}");
