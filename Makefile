@@ -6,6 +6,10 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorus/target
+# Compilers and tests run in other folders, so the path must be absolute.
+override CARGO_TARGET_DIR := $(if $(filter /%,$(firstword $(CARGO_TARGET_DIR))),,$(CURDIR)/)$(CARGO_TARGET_DIR)
+# With it, `cd` prints its folder into the answers of scripts.
+unexport CDPATH
 
 CARGO := scripts/cargo
 WORKSPACE := --workspace --locked

@@ -7,6 +7,7 @@
 #   scripts/bench-peer.sh --steady                          three rounds of ten minutes with 256 clients, payloads and removal of ended runs
 #   PROFILE=measure scripts/bench-peer.sh --rounds 1 --concurrency 16
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=1.8.1

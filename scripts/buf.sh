@@ -3,6 +3,7 @@
 # or else one that npx can fetch. If there is neither, this script says so. It then succeeds,
 # except with QUORUS_SKIP_NOTHING=1.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=1.75.0

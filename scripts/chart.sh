@@ -4,6 +4,7 @@
 #   scripts/chart.sh            checks it if its tools are installed. With QUORUS_SKIP_NOTHING=1, they must be
 #   scripts/chart.sh install    installs Helm and pytest. May run repeatedly
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 PATH=$PATH:${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}/helm/bin

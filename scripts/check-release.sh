@@ -3,6 +3,7 @@
 #
 #   scripts/check-release.sh [CHECK...]     all by default; each is a target of make
 set -uo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
 all=(mutants sim sim-recorded gameday test-libraries fuzz test-deploy)

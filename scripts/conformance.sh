@@ -7,6 +7,7 @@
 #   scripts/conformance.sh pytest ARGUMENT...  the scenarios, with --long, --library and the options of pytest
 #   scripts/conformance.sh bench [--help]      steps a second with the worker of each library
 set -euo pipefail
+unset CDPATH
 suite=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/conformance" && pwd)
 
 pytest=9.2.0

@@ -2,6 +2,7 @@
 # Builds the programs and runs the demo, which shows what Quorus is for. The demo itself is in
 # chaos/demo.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 programs=${CARGO_TARGET_DIR:-target}/debug

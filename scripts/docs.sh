@@ -2,6 +2,7 @@
 # Builds the manual as a site with search, and checks each of its links to other pages and their headings.
 # mdbook and lychee come from PATH, or else from conda-forge. Diagrams need npm.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 book=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}/manual

@@ -6,6 +6,7 @@
 #   JOBS          how many targets run at the same time (one for each core)
 #   INPUT         a file to run once, with the target that ONLY names
 set -euo pipefail
+unset CDPATH
 input=${INPUT:+$(realpath "$INPUT")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -16,6 +16,7 @@
 # Exit code 0: all experiments are valid. 1: an experiment showed a broken promise. 2: an experiment
 # proved nothing.
 set -uo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 2
 
 profile=${PROFILE:-dev}

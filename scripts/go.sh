@@ -13,6 +13,7 @@
 # Go is the one in PATH if that is 1.26 or later. Otherwise it comes from conda-forge.
 # The tests find quorus and quorusd in $QUORUS_PROGRAMS.
 set -euo pipefail
+unset CDPATH
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 library=$root/client/go
 target=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}

@@ -9,6 +9,7 @@
 # The definitions of the runs are in node/tests/golden; its README describes the archive. Needs curl
 # and jq.
 set -euo pipefail
+unset CDPATH
 
 programs=$(cd "$1" && pwd)
 file=$(realpath "$2")

@@ -8,6 +8,7 @@
 #
 # A failure means that a program of that release would break. Leave a test out only if it can't hold by its nature.
 set -euo pipefail
+unset CDPATH
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 

@@ -3,6 +3,7 @@
 # be had. Otherwise this script evaluates the licence expressions from cargo with the same list,
 # which it reads from deny.toml.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 allowed=$(awk '/^allow = \[/ { list = 1; next } list && /^\]/ { exit } list' deny.toml | grep -o '"[^"]*"' | tr -d '"')

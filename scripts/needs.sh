@@ -5,6 +5,7 @@
 #   scripts/needs.sh remedy NAME    prints how to get NAME, or nothing if this machine has it
 #   scripts/needs.sh install        installs what can be installed (Debian packages only as root)
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 has() { # has PROGRAM...

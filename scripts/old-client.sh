@@ -6,6 +6,7 @@
 #
 # `make build` builds the nodes, and scripts/released.sh builds the programs of the commit, once.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 old=$(scripts/released.sh "$@")/quorus

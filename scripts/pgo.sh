@@ -8,6 +8,7 @@
 # If the C++ compiler is GCC, RocksDB is optimised in the same way, unless ROCKSDB_LIB_DIR names a library.
 # With PGO=last, it uses the counts of the last call if there are any.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 if (($# == 0)); then

@@ -9,6 +9,7 @@
 #
 # Needs the program `patch`, and `save` needs git, too.
 set -euo pipefail
+unset CDPATH
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)
 cd "$root"
 

@@ -10,6 +10,7 @@
 #
 # Without the tools, `lint` is skipped. With QUORUS_SKIP_NOTHING=1, that is a failure.
 set -euo pipefail
+unset CDPATH
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 library=$root/client/python
 examples=$root/examples/durable-functions/python

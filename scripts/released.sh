@@ -9,6 +9,7 @@
 # COMMIT is the first release by default. The programs are built once and stay in the target folder,
 # where each commit has a folder of its own. They are optimised, unless PROFILE is `dev`.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 first_release=5439346

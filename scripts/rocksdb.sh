@@ -12,6 +12,7 @@
 # are those of that build script, so a plain `cargo build`, which doesn't use this library, gives
 # the same database. Only the counters for each thread are left out, which nothing reads.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 files_per_unit=43

@@ -7,6 +7,7 @@
 #
 # QUORUS_PROGRAMS is the folder with quorusd; by default that of the debug build.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=4.32.5

@@ -40,6 +40,7 @@ check_system() {
     if [[ $mode == --tests ]]; then
         need 'ps and kill' procps command -v ps
         need 'git' git command -v git
+        need 'curl' curl command -v curl
     fi
 }
 

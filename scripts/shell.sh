@@ -2,6 +2,7 @@
 # Checks that bash can parse every script. Also runs shellcheck if it is installed. With
 # QUORUS_SKIP_NOTHING=1, it must be.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 scripts=(scripts/cargo scripts/*.sh examples/*/*.sh chaos/demo/showcase/*.sh .ci/run deploy/*.sh deploy/{image,tests,tests/sandbox}/*.sh deploy/deb/DEBIAN/p*)

@@ -11,6 +11,7 @@
 # A test is skipped if this machine lacks what it needs (scripts/needs.sh). The script says so at its start
 # and at its end. With QUORUS_SKIP_NOTHING=1, that is a failure.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks house rules that no compiler checks. Each message names the file.
 set -euo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 lines_max=600

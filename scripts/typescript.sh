@@ -9,6 +9,7 @@
 #
 # The tests find quorus and quorusd in $QUORUS_PROGRAMS.
 set -euo pipefail
+unset CDPATH
 library=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/typescript" && pwd)
 examples=../../examples/durable-functions/typescript
 PATH=$("$library/../../scripts/runtime.sh" node)

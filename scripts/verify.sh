@@ -6,6 +6,7 @@
 #
 # With --quick, only the format, the house rules and the lints are checked.
 set -uo pipefail
+unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
 failed=()
