@@ -138,12 +138,19 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, 
 }
 
 // StepWithUndo is [Step] with a function that undoes it when the run is compensated.
-// The task must have the option [WithUndo].
+// The task must have the option [WithUndo]. A step without a result is not undone; see [AddUndo].
 func StepWithUndo[T any](ctx context.Context, name string, fn func(context.Context) (T, error), undo *Undo[T]) (T, error) {
 	if undo == nil {
 		undo = &Undo[T]{}
 	}
 	return step(ctx, journal.Request{Name: name, Once: true}, fn, &undo.def)
+}
+
+// AddUndo records how the step with this name is undone, before it begins. So it is also undone if it fails or its
+// worker dies. undo gets value in place of a result. The step may have had no effect.
+func AddUndo[T any](ctx context.Context, name string, undo *Undo[T], value T) error {
+	_, err := StepWithUndo(ctx, "begin "+name, func(context.Context) (T, error) { return value, nil }, undo)
+	return err
 }
 
 // Do is [Step] for a function without a result.

@@ -47,7 +47,7 @@ type undoDefinition struct {
 	call    func(ctx context.Context, result, input *quorusv1.Payload) error
 }
 
-// NewUndo defines an undo for [StepWithUndo]. fn gets the result of the step, and the input of the task.
+// NewUndo defines an undo for [AddUndo] and [StepWithUndo]. fn gets the value or result, and the input of the task.
 // It may be called months later by another worker, and more than once. The journal has the name, so keep it.
 func NewUndo[T, In any](name string, fn func(ctx context.Context, result T, input In) error) *Undo[T] {
 	u := &Undo[T]{undoDefinition{name: name}}

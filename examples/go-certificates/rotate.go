@@ -28,11 +28,10 @@ type Server struct {
 	File    string `json:"file"`
 }
 
-// Installed is the result of a step. The journal keeps it, so it names files, and has no private key.
-type Installed struct {
+// Saved is the result of a step. The journal keeps it, so it names files, and has no private key.
+type Saved struct {
 	File   string
 	Backup string
-	Serial string
 }
 
 var rotate = quorus.NewTask("rotate-certificates", rotateAll, quorus.WithUndo(restore))
@@ -75,42 +74,45 @@ func rotateAll(ctx context.Context, in Rotation) (map[string]string, error) {
 }
 
 func rotateOne(ctx context.Context, authority string, server Server) (string, error) {
-	installed, err := quorus.StepWithUndo(ctx, "install "+server.Address, func(ctx context.Context) (Installed, error) {
-		return install(ctx, authority, server)
+	// The undo is recorded before the certificate changes. So it also runs if the worker dies during that change.
+	_, err := quorus.StepWithUndo(ctx, "save "+server.Address, func(ctx context.Context) (Saved, error) {
+		return save(ctx, server)
 	}, restore)
 	if err != nil {
 		return "", err
 	}
-	return installed.Serial, quorus.Do(ctx, "verify "+server.Address, func(ctx context.Context) error {
+	installed, err := quorus.Step(ctx, "install "+server.Address, func(ctx context.Context) (string, error) {
+		quorus.Logger(ctx).Info("installing a certificate", "server", server.Address)
+		return issue(authority, server)
+	})
+	if err != nil {
+		return "", err
+	}
+	return installed, quorus.Do(ctx, "verify "+server.Address, func(ctx context.Context) error {
 		serial, err := servedSerial(ctx, authority, server.Address)
-		if err == nil && serial != installed.Serial {
+		if err == nil && serial != installed {
 			return &quorus.TaskError{Type: "StaleCertificate", Message: server.Address + " still serves " + serial}
 		}
 		return err
 	})
 }
 
-// install may be called twice, if the worker dies before the result is recorded.
+// save may be called twice, if the worker dies before the result is recorded.
 // The name of the backup is the same each time, and a backup is never replaced.
-func install(ctx context.Context, authority string, server Server) (Installed, error) {
+func save(ctx context.Context, server Server) (Saved, error) {
 	key := sha256.Sum256([]byte(quorus.Info(ctx).IdempotencyKey))
 	backup := fmt.Sprintf("%s.%x.old", server.File, key[:6])
 	if err := os.Link(server.File, backup); err != nil && !errors.Is(err, fs.ErrExist) {
-		return Installed{}, err
+		return Saved{}, err
 	}
-	serial, err := issue(authority, server)
-	if err != nil {
-		return Installed{}, err
-	}
-	quorus.Logger(ctx).Info("installed a certificate", "server", server.Address, "serial", serial)
-	return Installed{File: server.File, Backup: backup, Serial: serial}, nil
+	return Saved{File: server.File, Backup: backup}, nil
 }
 
 // restore may be called twice, too. So it keeps the backup.
-var restore = quorus.NewUndo("restore", func(_ context.Context, installed Installed, _ Rotation) error {
-	old, err := os.ReadFile(installed.Backup)
+var restore = quorus.NewUndo("restore", func(_ context.Context, saved Saved, _ Rotation) error {
+	old, err := os.ReadFile(saved.Backup)
 	if err != nil {
 		return err
 	}
-	return replaceFile(installed.File, old)
+	return replaceFile(saved.File, old)
 })

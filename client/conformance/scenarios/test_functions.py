@@ -77,13 +77,29 @@ def test_a_signal_is_received_once_although_the_worker_dies(suite, library):
 
 def test_a_cancelled_function_is_undone_backwards(suite, library):
     if library.name == "rust":
-        pytest.skip("steps of the Rust library have no undo")
+        pytest.skip("the Rust program has no undo")
     calls = [{"step": "one", "undo": True}, {"step": "two"}, {"step": "three", "undo": True}, {"wait": 3_600_000}]
     task = start(suite, library.name, calls, undo=True)
     until_suspended(task)
     suite.cluster.quorus("runs", "cancel", task.run_id)
     assert task.ended()["status"] == "cancelled"
     assert task.notes() == ["one", "two", "three", "undo three", "undo one"]
+
+
+def test_a_step_whose_worker_dies_in_the_last_attempt_is_undone(suite, library):
+    if library.name == "rust":
+        pytest.skip("the Rust program has no undo")
+    queue, name = f"{library.name}-own", suite.name("crew")
+    never = str(suite.folder / suite.name("never"))
+    calls = [{"step": "one", "add_undo": True}, {"step": "two", "add_undo": True, "until": never}]
+    compensate = {"task": {"type": "durable.undo", "queue": queue}, "with": "${self.with}"}
+    with suite.worker(library, queue, QUORUS_WORKER_NAME=name) as first:
+        task = suite.task("durable", queue, step={"retry": {"max_attempts": 1}, "compensate": compensate}, calls=calls)
+        task.wait_for("two", first)
+        first.kill()
+    with suite.worker(library, queue, QUORUS_WORKER_NAME=name):
+        assert task.ended()["status"] == "failed"
+    assert task.notes() == ["one", "two", "undo two", "undo one"]
 
 
 def test_a_journal_is_larger_than_a_message_and_has_a_limit(suite, library):

@@ -122,6 +122,8 @@ def make_call(call: dict[str, Any], order: Order, ctx: quorus.Context) -> Any:
         return base64.b64encode(os.urandom(call["bytes"])).decode()[: call["bytes"]] if "bytes" in call else name
 
     if "step" in call:
+        if call.get("add_undo"):
+            ctx.add_undo(call["step"], release, call["step"])
         result = (ctx.with_undo(release) if call.get("undo") else ctx).step(call["step"], step)
         return None if "bytes" in call else result
     if "receive" in call:

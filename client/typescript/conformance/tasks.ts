@@ -20,7 +20,7 @@ interface Work {
 }
 
 type Call =
-  | { step: string; bytes?: number; undo?: boolean; until?: string }
+  | { step: string; bytes?: number; undo?: boolean; add_undo?: boolean; until?: string }
   | { wait: number }
   | { receive: string[]; ms?: number }
   | { child: string; input?: unknown }
@@ -47,6 +47,7 @@ function release(result: string, { notes }: Durable): void {
 async function make(call: Call, notes: string | undefined, ctx: Context): Promise<unknown> {
   if ("step" in call) {
     const { step: name, bytes, undo, until } = call;
+    if (call.add_undo) await ctx.addUndo(name, release, name);
     const result = await ctx.step({ name, undo: undo ? release : undefined }, async () => {
       note(notes, name);
       if (until) while (!existsSync(until)) await sleep(50);

@@ -9,6 +9,8 @@ worker = quorus.Worker()
 
 ledger: list[str] = []
 """Stands for the services of a shop."""
+effects: set[str] = set()
+"""The reservations and payments that these services know."""
 
 
 @dataclass
@@ -23,12 +25,15 @@ class Order:
 def reserve(order: Order) -> str:
     """Take the item from the stock."""
     ledger.append(f"reserved {order.item}")
+    effects.add(f"reservation-{order.id}")
     return f"reservation-{order.id}"
 
 
 def release(reservation: str, order: Order) -> None:
-    """Put the item back."""
-    ledger.append(f"released {order.item}")
+    """Put the item back, if it was taken."""
+    if reservation in effects:
+        effects.remove(reservation)
+        ledger.append(f"released {order.item}")
 
 
 def charge(cents: int, key: str) -> str:
@@ -36,12 +41,15 @@ def charge(cents: int, key: str) -> str:
     if cents > 100_000:
         raise quorus.TaskError("CardDeclined", "over the limit", retryable=False)
     ledger.append(f"charged {cents}")
+    effects.add(f"payment-{key}")
     return f"payment-{key}"
 
 
 def refund(payment: str) -> None:
-    """Give the money back."""
-    ledger.append(f"refunded {payment}")
+    """Give the money back, if it was charged."""
+    if payment in effects:
+        effects.remove(payment)
+        ledger.append(f"refunded {payment}")
 
 
 def ship(reservation: str) -> str:
@@ -53,8 +61,10 @@ def ship(reservation: str) -> str:
 @worker.task("order", undo=[release, refund])
 def place_order(order: Order, ctx: quorus.Context) -> str:
     """Reserve and charge, give the customer an hour to cancel, and ship."""
-    reservation = ctx.with_undo(release).step("reserve", reserve, order)
-    ctx.with_undo(refund).step("charge", charge, order.cents, key=order.id)
+    ctx.add_undo("reserve", release, f"reservation-{order.id}")
+    reservation = ctx.step("reserve", reserve, order)
+    ctx.add_undo("charge", refund, f"payment-{order.id}")
+    ctx.step("charge", charge, order.cents, key=order.id)
     ctx.publish("status", "paid")
     ctx.wait(timedelta(hours=1))
     parcel = ctx.step("ship", ship, reservation)

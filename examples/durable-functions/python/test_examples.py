@@ -3,12 +3,13 @@ from datetime import datetime, timedelta, timezone
 from quorus.testing import Send, play
 
 from agent import agent
-from order import Order, ledger, place_order
+from order import Order, effects, ledger, place_order
 from subscription import Plan, subscription
 
 
 def setup_function() -> None:
     ledger.clear()
+    effects.clear()
 
 
 def test_an_order_is_shipped_after_an_hour() -> None:
@@ -27,7 +28,7 @@ def test_a_declined_card_releases_the_stock() -> None:
 def test_a_cancelled_order_is_undone_in_reverse_order() -> None:
     played = play(place_order, Order("17", "lamp", 990), cancel_at=timedelta(minutes=10))
     assert (played.status, ledger[2:]) == ("cancelled", ["refunded payment-17", "released lamp"])
-    assert play(place_order, Order("18", "lamp", 990), cancel_during="reserve").undone == ["reserve"]
+    assert play(place_order, Order("18", "lamp", 990), cancel_during="reserve").undone == ["begin reserve"]
 
 
 def test_a_year_of_bills_with_a_new_price_and_a_cancellation() -> None:

@@ -8,23 +8,25 @@ export interface Order {
   cents: number;
 }
 
-/** The other systems. Each does nothing if it knows the key already. */
+/** The other systems. Each does nothing if it knows the key already. An undo does nothing if it finds no effect. */
 export interface Shop {
   reserve(item: string, key: string): Promise<string>;
-  release(reservation: string, key: string): Promise<void>;
+  release(keyOfReserve: string): Promise<void>;
   charge(cents: number, key: string): Promise<string>;
-  refund(receipt: string, key: string): Promise<void>;
+  refund(keyOfCharge: string): Promise<void>;
   ship(reservation: string, key: string): Promise<string>;
 }
 
 export function orderTask(shop: Shop) {
-  const release = (reservation: string, order: Order) => shop.release(reservation, `${order.id}/release`);
-  const refund = (receipt: string, order: Order) => shop.refund(receipt, `${order.id}/refund`);
+  const release = (key: string) => shop.release(key);
+  const refund = (key: string) => shop.refund(key);
 
   return task("order", { undo: [release, refund] }, async (order: Order, ctx: Context) => {
     const key = (step: string) => `${ctx.idempotencyKey}/${step}`;
-    const stock = await ctx.step({ name: "reserve", undo: release }, () => shop.reserve(order.item, key("reserve")));
-    const receipt = await ctx.step({ name: "charge", undo: refund }, () => shop.charge(order.cents, key("charge")));
+    await ctx.addUndo("reserve", release, key("reserve"));
+    const stock = await ctx.step("reserve", () => shop.reserve(order.item, key("reserve")));
+    await ctx.addUndo("charge", refund, key("charge"));
+    const receipt = await ctx.step("charge", () => shop.charge(order.cents, key("charge")));
     await ctx.publish("status", "paid");
 
     const packed = await ctx.receive("packed", "3d");

@@ -6,8 +6,15 @@ import { orderTask, type Shop } from "./order.mjs";
 
 async function order(options: PlayOptions, changes: Partial<Shop> = {}) {
   const effects: string[] = [];
-  const effect = (name: string) => async () => (effects.push(name), `${name}-1`);
-  const undo = (name: string) => async (what: string) => void effects.push(`${name} ${what}`);
+  const done = new Map<string, string>();
+  const effect = (name: string) => async (_: unknown, key: string) => {
+    effects.push(name);
+    done.set(key, `${name}-1`);
+    return `${name}-1`;
+  };
+  const undo = (name: string) => async (key: string) => {
+    if (done.has(key)) effects.push(`${name} ${done.get(key)}`);
+  };
   const shop = {
     reserve: effect("reserve"),
     charge: effect("charge"),

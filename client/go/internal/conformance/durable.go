@@ -27,6 +27,7 @@ type durableCall struct {
 	Step    string   `json:"step"`
 	Until   string   `json:"until"`
 	Undo    bool     `json:"undo"`
+	AddUndo bool     `json:"add_undo"`
 	Bytes   int      `json:"bytes"`
 	Wait    *int64   `json:"wait"`
 	Receive []string `json:"receive"`
@@ -118,6 +119,11 @@ func (c durableCall) step(ctx context.Context, notes string) (any, error) {
 		random := make([]byte, c.Bytes/2+1)
 		rand.Read(random)
 		return hex.EncodeToString(random)[:c.Bytes], err
+	}
+	if c.AddUndo {
+		if err := quorus.AddUndo(ctx, c.name, release, c.Step); err != nil {
+			return nil, err
+		}
 	}
 	var result string
 	var err error

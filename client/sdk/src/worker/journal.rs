@@ -41,7 +41,31 @@ impl TaskContext {
         name: &str,
         future: impl Future<Output = Result<T, TaskError>>,
     ) -> Result<T, TaskError> {
+        self.record(name, "", future).await
+    }
+
+    /// Records how the step `name` is undone, before that step begins. So it is also undone if it fails or its worker dies.
+    ///
+    /// The task's compensation finds an entry in `task().undo`, with this name as its `undo`, and with the value.
+    pub async fn add_undo(&self, name: &str, value: &impl Serialize) -> Result<(), TaskError> {
+        let value = serde_json::to_value(value).map_err(|error| format!("the value for the undo of `{name}` is not JSON: {error}"));
+        let checked = match value {
+            _ if name.is_empty() => Err("an undo needs the name of its step".to_owned()),
+            _ if !self.task.has_compensation => Err(format!("`{name}` has an undo, so the step `{}` needs `compensate`", self.task.step)),
+            value => value,
+        };
+        let value = checked.map_err(|message| TaskError::failed("InvalidStep", message).non_retryable());
+        self.record(&format!("begin {name}"), name, async { value }).await.map(drop)
+    }
+
+    async fn record<T: Serialize + DeserializeOwned>(
+        &self,
+        name: &str,
+        undo: &str,
+        future: impl Future<Output = Result<T, TaskError>>,
+    ) -> Result<T, TaskError> {
         let execute = async |entry: JournalEntry| {
+            let entry = JournalEntry { undo: self.secrets.mask_text(undo).into_owned(), ..entry };
             let value = self.secrets.mask_payload(json(name, &future.await?)?);
             let stored = self.encryption.iter().try_fold(value.clone(), |value, encryption| encryption.encrypt_checkpoint(value));
             self.append(JournalEntry { value: Some(stored.map_err(not_encrypted)?), ..entry.clone() }).await?;

@@ -126,6 +126,13 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
   return {
     step: (name, body, ...args) => call(() => step(name, body, args)),
 
+    addUndo: (given, undo, value) =>
+      call(() => {
+        const name = `begin ${nameOf(given, "an undo")}`;
+        if (!undo) throw invalidStep(`ctx.addUndo needs the function that undoes \`${given}\``);
+        return step({ name, undo }, () => value, [value]);
+      }),
+
     now: () => call(() => ({ ...step("now", () => new Date(attempt.now()).toISOString(), []), read: dateOf })),
 
     wait: (time: Duration | Date) => call(() => wait("wait", endOf(time), () => undefined)),

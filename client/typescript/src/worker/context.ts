@@ -38,6 +38,20 @@ export interface Calls {
     ...args: Args
   ): Promise<Recorded<Awaited<Result>>>;
 
+  /**
+   * Records how the step `name` is undone, before it begins. So it is also undone if it fails or its worker dies.
+   * `undo` gets `value` in place of a result. The step may have had no effect.
+   *
+   * @example
+   * await ctx.addUndo("charge", refund, key);
+   * await ctx.step("charge", () => bank.charge(order, key));
+   */
+  addUndo<Value>(
+    name: string,
+    undo: NonNullable<StepName<NoInfer<Recorded<Value>>>["undo"]>,
+    value: Value,
+  ): Promise<void>;
+
   /** The current time, recorded as a step. */
   now(): Promise<Date>;
 

@@ -118,7 +118,7 @@ class BaseContext:
         """Return a context whose steps and child runs are undone by a function if the run fails or is cancelled.
 
         The task declares the function: ``@worker.task(undo=[release])``. It gets the result of the step, and may also
-        take the input of the task and the context.
+        take the input of the task and the context. A step without a result is not undone; see :meth:`Context.add_undo`.
 
         Example:
             >>> stock = ctx.with_undo(release).step("reserve", reserve, order)
@@ -229,6 +229,17 @@ class Context(BaseContext):
         recorded: T = self._result(self._journal.result(call, execute), kind)
         return recorded
 
+    def add_undo(self, name: str, undo: Callable[..., object], value: object = None) -> None:
+        """Record how the step ``name`` is undone, before it begins. That also holds if it fails or its worker dies.
+
+        ``undo`` is a function as for :meth:`with_undo`, but gets ``value``. The step may have had no effect.
+
+        Example:
+            >>> ctx.add_undo("charge", refund, key)
+            >>> ctx.step("charge", charge, cents, key)
+        """
+        self.with_undo(undo).step(f"begin {name}", lambda given: given, value)
+
     def now(self) -> datetime:
         """Return the current time in UTC. It is recorded as a step, so each attempt gets the same one."""
         return self.step("now", self._now)
@@ -300,6 +311,10 @@ class AsyncContext(BaseContext):
             return self._journal.recorded(call, await value if inspect.isawaitable(value) else value, kind)
 
         return self._await(call, lambda entry: self._result(entry, kind), execute)
+
+    def add_undo(self, name: str, undo: Callable[..., object], value: object = None) -> Coroutine[Any, Any, object]:
+        """See :meth:`Context.add_undo`."""
+        return self.with_undo(undo).step(f"begin {name}", lambda given: given, value)
 
     def now(self) -> Coroutine[Any, Any, datetime]:
         """See :meth:`Context.now`."""

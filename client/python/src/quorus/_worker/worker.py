@@ -141,7 +141,7 @@ class Worker:
             type: The type of its tasks. Default: the name of the function.
             process: Run each attempt in a new process, which is killed if it does not stop in time. The main module
                 then needs ``if __name__ == "__main__":`` around ``worker.run()``.
-            undo: The functions that it names in ``ctx.with_undo``. The worker then also takes the type ``TYPE.undo``.
+            undo: The functions that undo its steps. The worker then also takes the type ``TYPE.undo``.
             children: The workflows, tasks or names of workflows that it starts with ``ctx.child``.
             queue: The queue of the steps that name the function. Default: the first one of the worker.
             **fields: Defaults for these steps, such as ``retry`` and ``timeout``. They also apply if the function is
