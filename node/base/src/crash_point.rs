@@ -1,6 +1,6 @@
-//! Points in the code where a test can make a node crash, exactly between two steps. There are five more functions
+//! Points in the code where a test can make a node crash, exactly between two steps. There are six more functions
 //! for tests. One stops the replica of group 0 for a while, and one all threads but those of Raft. One hides which formats the node can read, so that it
-//! looks like a program of the first release. One simulates a full disk. One ends background tasks.
+//! looks like a program of the first release. One simulates a full disk. One ends background tasks. One makes memtables small.
 //!
 //! Crash points exist only in builds with debug assertions, and only if `QUORUS_CRASH_AT=<point>@<marker file>` is
 //! set. The first node that reaches the point creates the marker file and aborts, as if by `kill -9`. If the marker
@@ -173,4 +173,10 @@ pub(crate) fn pretended_free_bytes() -> Option<u64> {
 #[cfg(not(debug_assertions))]
 pub(crate) fn pretended_free_bytes() -> Option<u64> {
     None
+}
+
+/// The size of memtables that a test has set with `QUORUS_MEMTABLE_KIB`, in bytes.
+pub fn small_memtable_bytes() -> Option<usize> {
+    let kibibytes: usize = std::env::var("QUORUS_MEMTABLE_KIB").ok().filter(|_| cfg!(debug_assertions))?.parse().ok()?;
+    Some(kibibytes << 10)
 }

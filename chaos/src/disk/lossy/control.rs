@@ -38,12 +38,25 @@ pub enum Order {
         /// A process that is killed together with the loss of power.
         kill: Option<u32>,
     },
+    /// Takes the power away at the next such sync, before it has an effect. [`Order::PowerLoss`] then undoes the changes.
+    PowerOffAt(SyncPoint),
     /// Gives the power back.
     PowerOn,
     /// Replaces the faults in force.
     Faults(Faults),
     /// Unmounts the disk and ends its process.
     Quit,
+}
+
+/// Selects syncs. An empty text matches all.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncPoint {
+    /// A part of the file's name.
+    pub file: String,
+    /// A part of the name of the thread that syncs.
+    pub thread: String,
+    /// So many of these syncs succeed first.
+    pub after: u64,
 }
 
 /// The answer to an order.
@@ -62,6 +75,8 @@ pub struct Answer {
     pub used: u64,
     /// The faults in force.
     pub faults: Faults,
+    /// True if the disk has no power.
+    pub is_off: bool,
 }
 
 /// Sends an order to the disk that listens at a socket, and waits for the answer. Blocks, so call

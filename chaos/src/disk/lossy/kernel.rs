@@ -231,7 +231,8 @@ impl Filesystem for Kernel {
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.volume.lock().before_sync(ino.0, || std::fs::read_to_string(format!("/proc/{}/comm", request.pid())).unwrap_or_default());
         self.sync(ino.0, reply, Volume::sync_file);
     }
 

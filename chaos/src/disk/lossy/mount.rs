@@ -87,6 +87,10 @@ impl Mounted {
                 }
                 lost
             }
+            Order::PowerOffAt(point) => {
+                self.volume.lock().off_at = Some(point.clone());
+                Ok(Default::default())
+            }
             Order::PowerOn => {
                 self.volume.lock().power_on();
                 Ok(Default::default())
@@ -98,7 +102,7 @@ impl Mounted {
             Order::Show | Order::Quit => Ok(Default::default()),
         };
         let volume = self.volume.lock();
-        let answer = Answer { used: volume.used(), faults: volume.faults, ..Answer::default() };
+        let answer = Answer { used: volume.used(), faults: volume.faults, is_off: volume.off, ..Answer::default() };
         match lost {
             Ok(lost) => Answer { files_lost: lost.files, changes_lost: lost.changes, names_lost: lost.names, ..answer },
             Err(error) => Answer { error: format!("{error:#}"), ..answer },

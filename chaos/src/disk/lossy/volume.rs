@@ -23,6 +23,7 @@ use std::{
 };
 
 use super::{
+    control::SyncPoint,
     faults::Faults,
     journal::Journal,
     names::{NameChange, NameInFolder, Names},
@@ -73,7 +74,9 @@ pub struct Volume {
     used: u64,
     /// The faults in force.
     pub faults: Faults,
-    off: bool,
+    pub(super) off: bool,
+    /// The sync at which the power goes.
+    pub(super) off_at: Option<SyncPoint>,
     /// Number of losses of power so far. A sync that began before a loss must not succeed after it.
     epoch: u64,
 }
@@ -102,6 +105,7 @@ impl Volume {
             used: 0,
             faults: Faults::default(),
             off: false,
+            off_at: None,
             epoch: 0,
         };
         volume.add((0, OsString::new()), &fs::metadata(&volume.live)?);

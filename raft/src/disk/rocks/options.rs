@@ -94,6 +94,12 @@ impl Default for RocksOptions {
 }
 
 impl RocksOptions {
+    /// Options with this size of the state's memtables. The other sizes keep about their usual proportions.
+    pub fn with_memtables(bytes: usize) -> Self {
+        let (wal_bytes_max, blob_garbage_bytes) = (2 * bytes as u64, 5 * bytes as u64);
+        Self { state_buffer_bytes: bytes, log_buffer_bytes: bytes / 2 * 3, wal_bytes_max, blob_garbage_bytes, ..Self::default() }
+    }
+
     /// Makes the memtables larger by a random part, up to a quarter. The replicas of a group get the same writes. With equal
     /// memtables, they would all flush and merge at the same time, and no quorum would be undisturbed.
     pub(super) fn staggered(&self) -> Self {

@@ -11,7 +11,19 @@ impl Volume {
     /// Takes the power away: all operations fail from now on.
     pub fn power_off(&mut self) {
         self.off = true;
+        self.off_at = None;
         self.epoch += 1;
+    }
+
+    /// Takes the power away if that is ordered for this sync. `thread` gives the name of the caller.
+    pub fn before_sync(&mut self, number: u64, thread: impl FnOnce() -> String) {
+        let (Some(point), Some(node)) = (&mut self.off_at, self.nodes.get(&number)) else { return };
+        if node.name.to_string_lossy().contains(&point.file) && thread().contains(&point.thread) {
+            match point.after.checked_sub(1) {
+                Some(after) => point.after = after,
+                None => self.power_off(),
+            }
+        }
     }
 
     /// Gives the power back.
