@@ -15,6 +15,7 @@ use tokio::process::Command;
 
 use super::{
     features::{Features, formats},
+    gate::Reach,
     regressions,
     seed::{self, Outcome, SeedOptions},
     shrink,
@@ -54,6 +55,10 @@ pub struct Args {
     /// regions,addresses; an empty text means none
     #[arg(long)]
     features: Option<Features>,
+    /// Fails unless each kind of step, event and changing call met a fault, all pairs of features met, and each invariant
+    /// checked a fact
+    #[arg(long)]
+    complete: bool,
     /// Does not look for fewer faults with which a failing seed still fails
     #[arg(long)]
     no_shrink: bool,
@@ -144,10 +149,20 @@ async fn many(args: &Args) -> anyhow::Result<ExitCode> {
         waiting.insert(place, outcome);
     }
     anstream::println!("seen: {}", counts(&sums.seen));
+    anstream::println!("met a fault: {}", counts(&sums.reach.met));
+    for line in sums.reach.judged.lines() {
+        anstream::println!("{line}");
+    }
+    let gaps = sums.reach.gaps()?;
+    anstream::println!("not reached: {}", gaps.summary());
+    let complaints = if args.complete { gaps.complaints() } else { Vec::new() };
+    for complaint in &complaints {
+        anstream::println!("incomplete: {complaint}");
+    }
     anstream::println!("{sums}");
     let seconds = began.elapsed().as_secs_f64();
     anstream::eprintln!("{seconds:.0} s of real time, {:.2} s a seed with {jobs} at a time", seconds / wanted.len().max(1) as f64);
-    Ok(sums.exit_code())
+    Ok(sums.exit_code(complaints.is_empty()))
 }
 
 /// Runs a seed in a process of its own, and reads its outcome.
@@ -258,7 +273,7 @@ fn line(outcome: &Outcome) -> String {
         "unknown"
     };
     format!(
-        "seed {}: {verdict}; {} s, runs: {}; {} attempts, {} operations ({} of unknown end), {} terms; faults: {}; log {}{}",
+        "seed {}: {verdict}; {} s, runs: {}; {} attempts, {} operations ({} of unknown end), {} terms; faults: {}; checked: {}; log {}{}",
         outcome.seed,
         outcome.seconds,
         counts(&outcome.runs),
@@ -267,6 +282,7 @@ fn line(outcome: &Outcome) -> String {
         outcome.operations[1],
         outcome.terms,
         counts(&outcome.faults),
+        outcome.judged,
         outcome.digest,
         if outcome.unknown.is_empty() { String::new() } else { format!("; {}", outcome.unknown.join(", ")) }
     )
@@ -284,6 +300,7 @@ struct Sums {
     unknown: Vec<u64>,
     faults: BTreeMap<String, u64>,
     seen: BTreeMap<String, u64>,
+    reach: Reach,
     runs: u64,
     attempts: u64,
     seconds: u64,
@@ -304,15 +321,16 @@ impl Sums {
         for (name, count) in &outcome.seen {
             *self.seen.entry(name.clone()).or_default() += count;
         }
+        self.reach.add(outcome);
         self.runs += outcome.runs.values().sum::<u64>();
         self.attempts += outcome.attempts;
         self.seconds += outcome.seconds;
     }
 
-    fn exit_code(&self) -> ExitCode {
+    fn exit_code(&self, is_complete: bool) -> ExitCode {
         if !self.violated.is_empty() {
             ExitCode::FAILURE
-        } else if self.unknown.is_empty() && self.valid > 0 {
+        } else if self.unknown.is_empty() && self.valid > 0 && is_complete {
             ExitCode::SUCCESS
         } else {
             ExitCode::from(UNKNOWN)

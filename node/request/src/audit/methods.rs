@@ -69,7 +69,7 @@ pub(super) fn other() -> &'static Method {
 }
 
 /// True if a method, such as `RunService/GetRun`, only reads.
-pub(super) fn only_reads(method: &str) -> bool {
+pub fn only_reads(method: &str) -> bool {
     const VERBS: [&str; 11] = ["Get", "List", "Watch", "Count", "Explain", "Plan", "Test", "Check", "WhoAmI", "Read", "Export"];
     let name = method.rsplit('/').next().unwrap_or_default();
     // The test of a notifier sends messages to receivers outside of the cluster.

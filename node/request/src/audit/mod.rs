@@ -25,4 +25,5 @@ mod read;
 pub use layer::{AttributeCalls, WriteCalls, write_denial, write_success};
 pub use line::{Line, Verdict};
 pub use log::AuditLog;
+pub use methods::only_reads;
 pub use read::{Position, Query};

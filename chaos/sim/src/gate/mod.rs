@@ -1,0 +1,15 @@
+//! Says what a range of seeds has judged, and what it has left out.
+//!
+//! - `tally`: the facts that each invariant checked and excused.
+//! - `subjects`: the kinds of steps, events and changing calls, and which of them met a fault. `calls` notes the calls.
+//! - `gaps`: what never met, although `exempt.txt` gives no reason.
+
+mod calls;
+mod gaps;
+mod subjects;
+mod tally;
+
+pub(crate) use calls::watch_calls;
+pub(crate) use gaps::Reach;
+pub(crate) use subjects::met;
+pub(crate) use tally::Tally;
