@@ -73,6 +73,10 @@ mutants! {
     TornSnapshot: "torn-snapshot", ["I13", "I1", "I3"];
     /// A node answers reads without a check that it still leads.
     ReadWithoutQuorumCheck: "read-without-quorum-check", ["I10"];
+    /// Log entries are deleted although the state that includes them is not in files yet.
+    LogPurgedTooFar: "log-purged-too-far", ["I28", "I14", "I13", "I1"];
+    /// The range that removes some runs also deletes the runs between them.
+    RangeTooWide: "range-too-wide", ["I29", "I1"];
 
     // Moves of replicas.
     /// A replica that a move adds skips one record of the log.
@@ -124,7 +128,17 @@ mutants! {
     /// The leader proposes the changes of a commit one by one.
     HalfCommit: "half-commit", ["I22"];
 
+    // Schedules and keys.
+    /// A time of a schedule that is caught up after an outage gets two runs.
+    ScheduleFiresTwice: "schedule-fires-twice", ["I25"];
+    /// A released concurrency key goes to two waiting runs.
+    KeyExceeded: "key-exceeded", ["I24"];
+
     // Liveness and load.
+    /// The built-in worker takes no tasks again after its node was drained or cut off.
+    BuiltinWorkerEnds: "builtin-worker-ends", ["I27"];
+    /// A signal is recorded, but the step that waits for it is not woken.
+    SignalWakesNobody: "signal-wakes-nobody", ["I6"];
     /// A new leader ignores tasks that wait in queues.
     ForgottenQueue: "forgotten-queue", ["I6"];
     /// A leader with a slow or hanging disk keeps its leaderships.

@@ -16,6 +16,7 @@ use super::{
     outcome::{self, Judged},
     recorded::{self, Recorded},
 };
+use crate::features::Features;
 
 /// Simulates clusters with a planted bug, one bug after another, until an invariant catches it
 #[derive(Clone, Debug, clap::Args)]
@@ -23,22 +24,25 @@ pub struct Args {
     /// The first seed of a search
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Largest number of seeds per mutant; the first 40 have each feature
-    #[arg(long, default_value_t = 40)]
+    /// Largest number of seeds per mutant
+    #[arg(long, default_value_t = 100)]
     seeds: u64,
     /// Number of seeds that are simulated before their verdicts are read
     #[arg(long, default_value_t = 2)]
     batch: u64,
     /// Simulated minutes per seed
-    #[arg(long, default_value_t = 3.0)]
+    #[arg(long, default_value_t = 1.0)]
     minutes: f64,
+    /// Gives the seeds of a search these features in place of their own; an empty text means none
+    #[arg(long)]
+    features: Option<Features>,
     /// Simulates only these mutants
     #[arg(long, value_delimiter = ',', value_parser = mutant)]
     only: Vec<Mutant>,
     /// Searches seeds for every mutant instead of trying the recorded ones first
     #[arg(long)]
     search: bool,
-    /// Writes the seeds that caught their mutants to this file
+    /// Writes the seeds that caught their mutants to this file. The other mutants keep their recorded seeds
     #[arg(long)]
     record: Option<PathBuf>,
     /// Folder for the results [default: a temporary folder]
@@ -71,7 +75,6 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let known = if args.search { Vec::new() } else { recorded::all()? };
     let known: Vec<Recorded> = known.into_iter().filter(|recorded| mutants.contains(&recorded.mutant)).collect();
     let mut tried = try_recorded(&known, &folder).await?;
-    let mut control: Option<Vec<Judged>> = None;
     let (mut outcomes, mut caught) = (Vec::new(), Vec::new());
     for mutant in mutants {
         let mut outcome = Outcome::new(mutant);
@@ -83,10 +86,6 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 outcome.moved = Some(recorded.seed);
             }
         }
-        if !outcome.is_proven() && control.is_none() {
-            control = Some(simulate(&args.some(0), None, &folder.join("control")).await.context("simulating without a mutant")?);
-            must_hold(control.iter().flatten())?;
-        }
         // Another invariant may be violated first. All seeds are tried until an expected one is
         // violated.
         let mut done = 0;
@@ -96,13 +95,14 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
             outcome.add(&judged.with_context(|| format!("simulating {}", mutant.name()))?);
             done += seeds.count;
             if let Some(by) = outcome.caught.as_ref().filter(|by| by.as_expected) {
-                caught.push(Recorded { mutant, seed: by.seed, minutes: args.minutes });
+                caught.push(Recorded { mutant, seed: by.seed, minutes: args.minutes, features: args.features.clone() });
             }
         }
         let [name, _, by, seed, seeds, _] = outcome.row();
         anstream::eprintln!("{name}: {by}, seed {seed}, seeds tried: {seeds}");
         outcomes.push(outcome);
     }
+    must_hold(&caught, &folder.join("control")).await?;
     let rows = outcomes.iter().map(Outcome::row).collect::<Vec<_>>();
     let not_proven = outcomes.iter().filter(|outcome| !outcome.is_proven()).count();
     let told = table(["MUTANT", "EXPECTED", "CAUGHT BY", "SEED", "SEEDS TRIED", "WHAT IS BROKEN"], &rows)
@@ -112,36 +112,42 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         write(&folder.join("mutants.txt"), told.as_bytes())?;
     }
     if let Some(path) = &args.record {
-        write(path, caught.iter().map(recorded::line).collect::<String>().as_bytes())?;
+        let latest: BTreeMap<_, _> = recorded::all()?.into_iter().chain(caught).map(|recorded| (recorded.mutant, recorded)).collect();
+        write(path, latest.values().map(recorded::line).collect::<String>().as_bytes())?;
     }
     anstream::print!("{told}");
     Ok(if not_proven == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Simulates the recorded seeds, several at a time: each with its mutant, and once without any.
-async fn try_recorded(known: &[Recorded], folder: &Path) -> anyhow::Result<BTreeMap<Mutant, (Recorded, Vec<Judged>)>> {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    let mut alone: Vec<Recorded> = known.to_vec();
-    alone.sort_by(|a, b| (a.seed, a.minutes).partial_cmp(&(b.seed, b.minutes)).unwrap_or(std::cmp::Ordering::Equal));
-    alone.dedup_by(|a, b| (a.seed, a.minutes) == (b.seed, b.minutes));
-    let tries = alone.into_iter().map(|recorded| (None, recorded)).chain(known.iter().map(|recorded| (Some(recorded.mutant), *recorded)));
-    let simulated = futures::stream::iter(tries).map(|(mutant, recorded)| async move {
-        let seeds = Seeds { first: recorded.seed, count: 1, minutes: recorded.minutes };
-        let judged = simulate(&seeds, mutant, &folder.join(mutant.map_or("control", Mutant::name))).await?;
-        anyhow::Ok((mutant, recorded, judged))
-    });
-    let simulated: Vec<_> = simulated.buffer_unordered(jobs).try_collect().await.context("simulating recorded seeds")?;
-    must_hold(simulated.iter().filter(|(mutant, ..)| mutant.is_none()).flat_map(|(_, _, judged)| judged))?;
-    Ok(simulated.into_iter().filter_map(|(mutant, recorded, judged)| Some((mutant?, (recorded, judged)))).collect())
+fn jobs() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Fails if a simulation without a mutant violated an invariant.
-fn must_hold<'a>(control: impl Iterator<Item = &'a Judged>) -> anyhow::Result<()> {
-    for judged in control {
-        let violated = judged.violated().into_iter().collect::<Vec<_>>().join(" ");
-        ensure!(violated.is_empty(), "seed {} violates {violated} without any mutant, so a catch would prove nothing", judged.seed);
+/// Simulates the recorded seeds with their mutants, several at a time.
+async fn try_recorded(known: &[Recorded], folder: &Path) -> anyhow::Result<BTreeMap<Mutant, (Recorded, Vec<Judged>)>> {
+    let simulated = futures::stream::iter(known.to_vec()).map(|recorded| async move {
+        let judged = simulate(&Seeds::of(&recorded), Some(recorded.mutant), &folder.join(recorded.mutant.name())).await?;
+        anyhow::Ok((recorded.mutant, (recorded, judged)))
+    });
+    simulated.buffer_unordered(jobs()).try_collect().await.context("simulating recorded seeds")
+}
+
+/// Fails if a seed that caught a mutant violates an invariant without it, too.
+async fn must_hold(caught: &[Recorded], folder: &Path) -> anyhow::Result<()> {
+    let mut distinct: Vec<(Mutant, Seeds)> = Vec::new();
+    for recorded in caught {
+        let seeds = Seeds::of(recorded);
+        if distinct.iter().all(|(_, known)| *known != seeds) {
+            distinct.push((recorded.mutant, seeds));
+        }
     }
-    Ok(())
+    let checked = futures::stream::iter(distinct).map(|(mutant, seeds)| async move {
+        let judged = simulate(&seeds, None, &folder.join(mutant.name())).await.context("simulating without a mutant")?;
+        let violated = judged.iter().flat_map(Judged::violated).collect::<Vec<_>>().join(" ");
+        ensure!(violated.is_empty(), "seed {} violates {violated} without {}, so the catch proves nothing", seeds.first, mutant.name());
+        anyhow::Ok(())
+    });
+    checked.buffer_unordered(jobs()).try_collect().await
 }
 
 fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
@@ -149,22 +155,30 @@ fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 }
 
 /// Consecutive seeds that one process simulates.
+#[derive(PartialEq)]
 struct Seeds {
     first: u64,
     count: u64,
     minutes: f64,
+    features: Option<Features>,
+}
+
+impl Seeds {
+    fn of(recorded: &Recorded) -> Self {
+        Self { first: recorded.seed, count: 1, minutes: recorded.minutes, features: recorded.features.clone() }
+    }
 }
 
 impl Args {
     /// The next batch of seeds, after `done` seeds were simulated.
     fn some(&self, done: u64) -> Seeds {
-        Seeds { first: self.seed + done, count: self.batch.min(self.seeds - done), minutes: self.minutes }
+        Seeds { first: self.seed + done, count: self.batch.min(self.seeds - done), minutes: self.minutes, features: self.features.clone() }
     }
 }
 
 /// Simulates seeds in another process, and reads their verdicts.
 async fn simulate(seeds: &Seeds, mutant: Option<Mutant>, folder: &Path) -> anyhow::Result<Vec<Judged>> {
-    let Seeds { first, count, minutes } = seeds;
+    let Seeds { first, count, minutes, features } = seeds;
     // The folder is used for these seeds only, so that no old verdict is read.
     let folder = folder.join(format!("from-{first}"));
     if folder.exists() {
@@ -174,6 +188,9 @@ async fn simulate(seeds: &Seeds, mutant: Option<Mutant>, folder: &Path) -> anyho
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["sim", "--no-shrink", "--seed", &first.to_string(), "--seeds", &count.to_string()]);
     command.args(["--minutes", &minutes.to_string(), "--results"]).arg(&folder);
+    if let Some(features) = features {
+        command.args(["--features", &features.to_string()]);
+    }
     command.env(VARIABLE, mutant.map_or("", Mutant::name));
     command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
     let status = command.status().await.context("starting a simulation")?;
