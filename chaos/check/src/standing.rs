@@ -88,9 +88,10 @@ pub(super) fn open<'e>(run: &RunView<'e>) -> Vec<(&'e str, Waits<'e>, &'e Histor
     for event in &run.record.events {
         let step = event.step.as_str();
         let waits = match event.r#type() {
-            EventType::StepQueued => Waits::Worker,
+            EventType::StepQueued | EventType::PoolChanged => Waits::Worker,
             EventType::StepLeased => Waits::Outcome { attempt: event.attempt, token: event.token },
-            EventType::AttemptEnded | EventType::PoolChanged => due_ms(event).map_or(Waits::Nothing, Waits::Time),
+            EventType::AttemptEnded if !event.signal.is_empty() => Waits::Somebody,
+            EventType::AttemptEnded => due_ms(event).map_or(Waits::Nothing, Waits::Time),
             EventType::StepWaiting | EventType::ScopeRetried => Waits::Time(due_ms(event).unwrap_or(0)),
             EventType::StepAwaiting => Waits::Somebody,
             EventType::ScopeStarted | EventType::ScopeReopened => Waits::Inside,
@@ -106,10 +107,15 @@ pub(super) fn open<'e>(run: &RunView<'e>) -> Vec<(&'e str, Waits<'e>, &'e Histor
     open.into_iter().map(|(step, (waits, event))| (step, waits, event)).collect()
 }
 
-/// True if the last pause of the run was not followed by a resume.
-pub(super) fn is_paused(run: &RunView<'_>) -> bool {
+/// True if the last pause in these events was not followed by a resume.
+pub(super) fn is_paused(events: &[HistoryEvent]) -> bool {
     let turn = |event: &&HistoryEvent| matches!(event.r#type(), EventType::RunPaused | EventType::RunResumed);
-    run.record.events.iter().rfind(turn).is_some_and(|event| event.r#type() == EventType::RunPaused)
+    events.iter().rfind(turn).is_some_and(|event| event.r#type() == EventType::RunPaused)
+}
+
+/// The run's status after these events.
+pub(super) fn status(events: &[HistoryEvent]) -> RunStatus {
+    statuses(events).last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]

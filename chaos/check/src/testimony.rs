@@ -131,6 +131,12 @@ fn call_text(call: &Call) -> String {
         Call::Terminate { run_id } => format!("terminate run {run_id}"),
         Call::Pause { run_id } => format!("pause run {run_id}"),
         Call::Resume { run_id } => format!("resume run {run_id}"),
+        Call::Repair { run_id, repair, step, reason, .. } if step.is_empty() => format!("{repair} run {run_id}: {reason}"),
+        Call::Repair { run_id, repair, step, reason, .. } => format!("{repair} {step} of run {run_id}: {reason}"),
+        Call::Annotate { run_id, text } => format!("annotate run {run_id}: {text}"),
+        Call::Redrive { run_id, step } => format!("redrive {step} of run {run_id}"),
+        Call::Discard { run_id, reason } => format!("discard an item of run {run_id}: {reason}"),
+        Call::Purge { run_id } => format!("purge run {run_id}"),
         Call::Get { run_id, stale } => format!("read run {run_id}{}", if *stale { ", stale is fine" } else { "" }),
         Call::Complete { step, attempt, token, repeated, late, .. } => {
             let how = match (repeated, late) {

@@ -9,6 +9,8 @@
 //! - if every start with `o`'s run id was definitely refused, no run has that id;
 //! - if the outcome of `o` is not known, the run may exist or not.
 //!
+//! A run that retention or a purge has removed is judged by its last history. I29 judges the removal.
+//!
 //! Sources: operations, replicas. Limits: I13 judges the replicas that have applied less. If the
 //! shard of a run was not exported, the verdict is unknown.
 
@@ -37,7 +39,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         if let Some(answer) = start.operation.answer() {
             kept(joined, &held, &start, answer, findings);
         }
-        if start.operation.may_have_been_done() {
+        if joined.may_count(start.operation) {
             possible.insert(start.run_id);
         }
         match start.operation.answer().map(|answer| answer.run_uid.as_str()) {
@@ -96,7 +98,11 @@ fn kept(joined: &Joined<'_>, held: &BTreeSet<(u64, &str)>, start: &Start<'_>, an
     };
     let replicas = joined.shards.get(&run.shard).map_or(&[][..], Vec::as_slice);
     let most = replicas.first().map_or(0, |replica| replica.index);
-    for replica in replicas.iter().filter(|replica| replica.index == most) {
+    let is_removed = joined.evidence.removed_us(run.uid()).is_some();
+    if is_removed {
+        findings.excused(crate::requests::REMOVED);
+    }
+    for replica in replicas.iter().filter(|replica| replica.index == most && !is_removed) {
         if !held.contains(&(replica.node, run.uid())) {
             findings.violated(|| {
                 counterexample(format!("the start was acknowledged, and node {} does not have the run", replica.node))
@@ -219,5 +225,24 @@ mod tests {
         evidence.replicas.clear();
         let results = crate::judge(&evidence);
         assert_eq!(results.verdict, crate::verdict::Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_removed_run_is_not_lost_and_is_found_until_its_removal() {
+        let mut scene = Scene::new();
+        let run = scene.start("r", "w");
+        scene.succeed(&run);
+        scene.get(&run, false);
+        let mut evidence = scene.evidence();
+        evidence.operations[1].ending = Some(Ending::Fail { reason: "RUN_NOT_FOUND".to_owned() });
+        let run = evidence.replicas[0].runs.remove(0);
+        evidence.replicas[0].index += 1;
+        evidence.stored.removed.push(crate::record::RemovedRun { run, shard: 1, removed_us: evidence.operations[1].invoked_us });
+        for id in ["I1", "I10", "I13"] {
+            let found = result(&evidence, id);
+            assert!(found.violated == 0 && found.excused_count() > 0, "{found:?}");
+        }
+        evidence.stored.removed[0].removed_us += 1_000_000;
+        assert_eq!(result(&evidence, "I10").violated, 1);
     }
 }

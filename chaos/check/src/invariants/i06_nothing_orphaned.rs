@@ -1,296 +1,293 @@
-//! I6: after healing, every run has ended or waits for something that will wake it.
+//! I6: after healing, every run ends, unless the workload has predicted that it stays open.
 //!
-//! Let `T` be two leases plus the clock bound plus [`SETTLE_US`]. For every run that has not ended
-//! at the time of the export:
-//! - the run needs attention, or is paused, or waits for a concurrency key that another run holds,
-//!   or has an open step.
+//! A run may be open at the export in these cases only:
+//! - it needs attention, the workload has predicted or allowed that, and no attempt of it is open;
+//! - its status is the predicted one, and each open step is predicted to wait. What it waits for has not come;
+//! - it only waits for child runs, or for a key, and the runs behind that may be open themselves;
+//! - it only waits for its client, which was told that the run does not exist: a start with an unknown outcome came late.
 //!
-//! For every open step:
-//! - a wait or a back-off is due in the future, or was due at most `T` ago;
-//! - a granted attempt is younger than `T`, or its worker has not written an end of it and was not
-//!   hit by a fault;
-//! - a child has not ended, or ended less than `T` ago;
-//! - a queued step has waited for less than `T`, or no worker has since begun the same step of
-//!   another run;
-//! - a signal or an approval has not arrived.
-//!
-//! Sources: histories, ledger, faults. Limits: if the export came less than `T` after healing, `T`
-//! counts as zero, and a violation makes the verdict unknown only. Whether a queue has workers
-//! shows only in what workers began: if no worker passed over the queued step, the verdict is
-//! unknown. Containers are not judged by themselves: the run as a whole must have something open.
+//! Sources: histories, shapes, operations; the ledger only explains a violation. Limits: let `T` be two leases plus the clock
+//! bound plus [`SETTLE_US`]. If the export came less than `T` after healing or after the start of a run, that run makes the
+//! verdict unknown only.
 
-use std::collections::BTreeMap;
-
-use quorus_proto::v1::{EventType, HistoryEvent, RunStatus};
+use quorus_proto::v1::{EventType, HistoryEvent, RunStatus, StepStatus};
 
 use crate::{
     findings::{Findings, Invariant},
     joined::{Joined, RunView},
-    path,
+    predicted,
+    record::{Call, Prediction},
     standing::{self, Waits},
-    testimony::signed,
+    testimony::{due_ms, signed},
     verdict::Counterexample,
 };
 
-pub(crate) const INVARIANT: Invariant = Invariant { id: "I6", title: "every run ends, or waits for what will wake it", check };
+pub(crate) const INVARIANT: Invariant = Invariant { id: "I6", title: "every run ends, unless it is predicted to stay open", check };
 
 /// How long a cluster may take after healing until every run makes progress again.
 const SETTLE_US: i64 = 10_000_000;
 
+const PREDICTED: &str = "the run was predicted to stay open";
+
+/// Why a run should not be open, and the event since which it waits.
+type Stuck<'e> = (&'static str, &'e HistoryEvent);
+
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
-    let now = signed(joined.evidence.setup.exported_us);
+    let setup = &joined.evidence.setup;
     let patience = 2 * joined.lease_us() + joined.clock.slack_us + SETTLE_US;
-    let early = now < signed(joined.evidence.setup.healed_us) + patience;
-    // An early export can't show a violation. With a patience of 0 every open run is reported as
-    // unknown instead of being accepted.
-    let judge = Judge { joined, now, patience: if early { 0 } else { patience }, holders: holders(joined), served: served(joined) };
+    let judge = Judge { joined, long_ago: signed(setup.exported_us) - patience };
     for run in joined.runs.values() {
-        findings.look();
-        let wrong = judge.wrong(run);
-        for (step, event, summary) in wrong {
-            if early {
-                findings
-                    .unknown(format!("the export came less than {} s after healing, and not every run had ended", patience / 1_000_000));
-            } else if summary.is_empty() {
-                findings.unknown(format!(
-                    "step {step} of run {} waits in its queue, and the evidence does not show whether the queue has workers",
-                    run.name()
-                ));
-            } else {
-                findings.violated(|| {
-                    let executions = joined.executed.get(&(run.uid(), step)).into_iter().flatten();
-                    Counterexample::new(run.name(), summary)
-                        .step(step)
-                        .with([joined.clock.event(event)])
-                        .with(executions.flat_map(|execution| execution.testimony()))
-                });
+        let Some(started) = run.started().filter(|_| is_open(run)) else {
+            findings.look();
+            continue;
+        };
+        match judge.cause(run, &[]) {
+            Ok(cause) => findings.excused(cause),
+            Err((summary, _)) if judge.long_ago < signed(setup.healed_us).max(joined.clock.at_us(started)) => {
+                findings.unknown(format!("run {} had less than {} s without faults to end: {summary}", run.name(), patience / 1_000_000));
             }
+            Err((summary, event)) => findings.expect(false, || {
+                Counterexample::new(run.name(), format!("the run has not ended: {summary}"))
+                    .step(&event.step)
+                    .with([joined.clock.event(event)])
+                    .with(joined.executions(run.uid(), &event.step).iter().flat_map(|execution| execution.testimony()))
+            }),
         }
     }
+}
+
+fn is_open(run: &RunView<'_>) -> bool {
+    !run.record.events.is_empty() && !standing::is_final(standing::status(&run.record.events))
+}
+
+/// The last event about the run's concurrency key.
+fn slot<'e>(run: &RunView<'e>) -> Option<&'e HistoryEvent> {
+    run.record
+        .events
+        .iter()
+        .rfind(|event| matches!(event.r#type(), EventType::SlotRequested | EventType::SlotGranted | EventType::SlotReleased))
 }
 
 struct Judge<'j, 'e> {
     joined: &'j Joined<'e>,
-    now: i64,
-    patience: i64,
-    /// Runs that hold a concurrency key, by key.
-    holders: BTreeMap<&'e str, Vec<&'e str>>,
-    /// When a worker last began a step, by workflow and path in the shape.
-    served: BTreeMap<(&'e str, String), i64>,
+    /// What was due before this time must have happened.
+    long_ago: i64,
 }
-
-type Wrong<'e> = (&'e str, &'e HistoryEvent, String);
 
 impl<'e> Judge<'_, 'e> {
-    fn wrong(&self, run: &RunView<'e>) -> Vec<Wrong<'e>> {
-        let status = standing::statuses(&run.record.events).last().copied().unwrap_or_default();
-        let Some(last) = run.record.events.last() else { return Vec::new() };
-        if standing::is_final(status) || status == RunStatus::NeedsAttention || standing::is_paused(run) {
-            return Vec::new();
+    /// Why an open run may be open. `waiting` has the uids of the runs that wait for it.
+    fn cause(&self, run: &RunView<'e>, waiting: &[&'e str]) -> Result<&'static str, Stuck<'e>> {
+        let events = &run.record.events;
+        let (status, last) = (standing::status(events), &events[events.len() - 1]);
+        if waiting.contains(&run.uid()) {
+            return Err(("it waits for itself", last));
         }
-        if status == RunStatus::Queued {
-            return self.without_slot(run);
-        }
-        let open = standing::open(run);
-        if open.iter().all(|(_, waits, _)| *waits == Waits::Inside) {
-            let text = "the run has not ended, and nothing in it is open";
-            return self.is_old(last).then(|| ("", last, text.to_owned())).into_iter().collect();
-        }
-        open.into_iter().filter_map(|(step, waits, event)| Some((step, event, self.wrong_step(run, step, waits, event)?))).collect()
-    }
-
-    fn without_slot(&self, run: &RunView<'e>) -> Vec<Wrong<'e>> {
-        let Some(event) = run.of_type(EventType::SlotRequested).last() else { return Vec::new() };
-        let held = self.holders.get(event.key.as_str()).is_some_and(|holders| holders.iter().any(|uid| *uid != run.uid()));
-        let orphaned = !held && self.is_old(event);
-        orphaned.then(|| ("", event, "the run waits for a concurrency key that nobody holds".to_owned())).into_iter().collect()
-    }
-
-    /// Why the step should not wait like this. None if it may; empty if the evidence can't decide.
-    fn wrong_step(&self, run: &RunView<'e>, step: &'e str, waits: Waits<'_>, event: &HistoryEvent) -> Option<String> {
-        let text = match waits {
-            Waits::Somebody | Waits::Inside => return None,
-            Waits::Nothing => self.is_old(event).then_some("an attempt ended, and nothing followed"),
-            Waits::Time(due) => {
-                let due_us = (due - self.joined.clock.wall_at_zero_ms) * 1000;
-                (due_us + self.patience < self.now).then_some("what the step waits for was due long ago")
+        let waiting = [waiting, &[run.uid()]].concat();
+        let prediction = predicted::parts(self.joined, run).pop().and_then(|part| part.prediction);
+        let prediction = prediction.filter(|prediction| prediction.status == status.as_str_name());
+        let is_held = status == RunStatus::NeedsAttention;
+        let mut cause = match status {
+            _ if standing::is_paused(events) => return Err(("it is still paused", last)),
+            RunStatus::NeedsAttention | RunStatus::Queued if prediction.is_some() => Ok(PREDICTED),
+            RunStatus::NeedsAttention if run.plan.as_ref().is_some_and(|plan| plan.shape.may_stay_held) => {
+                Ok("the workload leaves held runs open")
             }
-            Waits::Outcome { attempt, token } => self.without_outcome(run, step, attempt, token, event),
-            Waits::Child(uid) => self.without_child(uid, event),
-            Waits::Worker => {
-                let place = (run.record.workflow.as_str(), path::in_shape(step));
-                let passed_over = self.served.get(&place).is_some_and(|served| *served > self.joined.clock.at_us(event));
-                self.is_old(event).then_some(if passed_over { "the step waits in its queue, and was passed over" } else { "" })
+            RunStatus::NeedsAttention => Err(("it needs attention", last)),
+            RunStatus::Queued => return self.of_key(run, slot(run).unwrap_or(last), &waiting),
+            _ => Err(("nothing in it is open", last)),
+        };
+        for (_, waits, event) in standing::open(run) {
+            // Only the attempts of a held run are sure to end.
+            let goes_on = !is_held || matches!(waits, Waits::Outcome { .. }) && self.joined.clock.at_us(event) < self.long_ago;
+            if waits != Waits::Inside && goes_on {
+                cause = Ok(self.of_step(run, waits, event, prediction, &waiting).map_err(|summary| (summary, event))?);
             }
-        };
-        text.map(str::to_owned)
-    }
-
-    fn without_outcome(&self, run: &RunView<'e>, step: &'e str, attempt: u32, token: u64, event: &HistoryEvent) -> Option<&'static str> {
-        if !self.is_old(event) || event.worker.ends_with("/builtin") {
-            return None;
         }
-        let executions = self.joined.executions(run.uid(), step);
-        let Some(execution) = executions.iter().find(|known| (known.attempt, known.token) == (attempt, token)) else {
-            return (!self.joined.evidence.ledger.is_empty()).then_some("an attempt was granted long ago, and no worker ever began it");
+        cause
+    }
+
+    fn of_key(&self, run: &RunView<'e>, requested: &'e HistoryEvent, waiting: &[&'e str]) -> Result<&'static str, Stuck<'e>> {
+        let holds = |other: &&RunView<'e>| {
+            slot(other).is_some_and(|event| event.r#type() == EventType::SlotGranted)
+                && other.of_type(EventType::SlotRequested).last().is_some_and(|event| event.key == requested.key)
         };
-        if let Some(end) = execution.end {
-            return (signed(end.mono_us) + self.patience < self.now)
-                .then_some("the worker ended the attempt long ago, and the history has no end of it");
+        let holders = self.joined.runs.values().filter(holds).filter(|other| is_open(other) && self.cause(other, waiting).is_ok());
+        let limit = run.plan.as_ref().and_then(|plan| plan.shape.concurrency.as_ref()).map_or(1, |key| key.limit);
+        // The empty key has no limit.
+        if requested.key.is_empty() || self.is_overdue(requested) || holders.count() < limit as usize {
+            return Err(("it waits for a concurrency key that should be free", requested));
         }
-        let healed = signed(self.joined.evidence.setup.healed_us);
-        let hit = self.joined.worker_was_hit(execution.worker, execution.begun_us(), healed);
-        hit.then_some("the worker of the attempt was lost long ago, and the attempt was not abandoned")
+        Ok("runs that stay open hold the key")
     }
 
-    fn without_child(&self, uid: &str, event: &HistoryEvent) -> Option<&'static str> {
-        let Some(child) = self.joined.runs.get(uid) else {
-            return self.is_old(event).then_some("a child run was requested long ago, and does not exist");
-        };
-        let ended = child.of_type(EventType::RunEnded).last()?;
-        let is_final = standing::is_final(standing::statuses(&child.record.events).last().copied().unwrap_or_default());
-        (is_final && ended.sequence > 0 && self.is_old(ended) && self.is_old(event))
-            .then_some("the child ended long ago, and the parent has not recorded it")
+    fn of_step(
+        &self,
+        run: &RunView<'e>,
+        waits: Waits<'_>,
+        event: &'e HistoryEvent,
+        prediction: Option<&Prediction>,
+        waiting: &[&'e str],
+    ) -> Result<&'static str, &'static str> {
+        let predicted = prediction.and_then(|prediction| StepStatus::from_str_name(prediction.steps.get(&event.step)?));
+        let has_unread = run.of_type(EventType::SignalReceived).count() > run.of_type(EventType::SignalConsumed).count();
+        let is_decided = run.of_type(EventType::ApprovalRecorded).any(|given| given.step == event.step && given.sequence > event.sequence);
+        Err(match waits {
+            Waits::Somebody | Waits::Time(_) if self.is_overdue(event) => "the step's timer was due long ago",
+            Waits::Somebody if has_unread || is_decided => "a signal or an approval has arrived, and the step still waits",
+            Waits::Somebody if predicted == Some(StepStatus::Awaiting) => return Ok(PREDICTED),
+            Waits::Somebody if self.began_unnoticed(run) => return Ok("the run began after its client had given up"),
+            Waits::Somebody => "the step waits for a signal or an approval",
+            Waits::Time(_) if predicted == Some(StepStatus::Waiting) => return Ok(PREDICTED),
+            Waits::Time(_) => "the step waits for a time",
+            Waits::Worker => "the step waits in its queue",
+            Waits::Nothing | Waits::Inside => "an attempt ended, and nothing followed",
+            Waits::Outcome { attempt, token } => {
+                match self.joined.executions(run.uid(), &event.step).iter().find(|work| (work.attempt, work.token) == (attempt, token)) {
+                    Some(work) if work.end.is_some() => "the worker has ended the attempt, and the history has no end of it",
+                    Some(_) => "an attempt has begun, and has no end",
+                    None => "an attempt was granted, and has no end",
+                }
+            }
+            Waits::Child(uid) => match self.joined.runs.get(uid) {
+                None => "its child run does not exist",
+                Some(child) if !is_open(child) => "its child run has ended, and it has not recorded that",
+                Some(child) if self.cause(child, waiting).is_err() => "its child run has not ended",
+                Some(_) => return Ok("a child run stays open"),
+            },
+        })
     }
 
-    fn is_old(&self, event: &HistoryEvent) -> bool {
-        self.joined.clock.at_us(event) + self.patience < self.now
+    fn is_overdue(&self, event: &HistoryEvent) -> bool {
+        due_ms(event).is_some_and(|due| (due - self.joined.clock.wall_at_zero_ms) * 1000 < self.long_ago)
     }
-}
 
-fn holders<'e>(joined: &Joined<'e>) -> BTreeMap<&'e str, Vec<&'e str>> {
-    let mut holders: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for run in joined.runs.values() {
-        let key = run.of_type(EventType::SlotRequested).last().map(|event| event.key.as_str());
-        // The latest of the three slot events decides: a run that was reopened requests its slot
-        // again.
-        let steps = [EventType::SlotRequested, EventType::SlotGranted, EventType::SlotReleased];
-        let last = steps.iter().filter_map(|step| Some((run.of_type(*step).last()?.sequence, *step))).max_by_key(|(sequence, _)| *sequence);
-        let granted = last.is_some_and(|(_, step)| step == EventType::SlotGranted);
-        // The empty key has no limit, so its holder blocks no other run.
-        if let Some(key) = key.filter(|key| granted && !key.is_empty()) {
-            holders.entry(key).or_default().push(run.uid());
-        }
+    /// True if the start was never acknowledged, and a later request did not find the run.
+    fn began_unnoticed(&self, run: &RunView<'e>) -> bool {
+        let operations = || self.joined.operations_on(run);
+        let mut starts = operations().filter(|operation| matches!(operation.call, Call::Start { .. })).peekable();
+        starts.peek().is_some()
+            && starts.all(|start| start.answer().is_none())
+            && operations().any(|operation| operation.refusal() == Some("RUN_NOT_FOUND"))
     }
-    holders
-}
-
-fn served<'e>(joined: &Joined<'e>) -> BTreeMap<(&'e str, String), i64> {
-    let mut served = BTreeMap::new();
-    for ((uid, step), executions) in &joined.executed {
-        let Some(run) = joined.runs.get(uid) else { continue };
-        let last = executions.iter().map(crate::joined::Execution::begun_us).max().unwrap_or(0);
-        let known = served.entry((run.record.workflow.as_str(), path::in_shape(step))).or_insert(last);
-        *known = last.max(*known);
-    }
-    served
 }
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::{EventType, RunStatus};
+    use EventType::{
+        ApprovalRecorded, AttentionRequested, SignalReceived, SlotGranted, SlotReleased, SlotRequested, StepAwaiting, StepWaiting,
+    };
 
+    use super::*;
     use crate::{
-        testing::{Scene, assert_only, event, result},
+        record::{Ending, Shape},
+        testing::{Scene, event, result},
         verdict::Verdict,
     };
 
-    #[test]
-    fn a_run_with_nothing_open_is_an_orphan() {
-        let mut scene = Scene::new();
-        let run = scene.start("r", "w");
-        scene.task(&run, "a");
+    /// The numbers of violations and of excuses, long after healing.
+    fn judged(mut scene: Scene) -> (u64, u64) {
         scene.heal();
-        assert_only(&scene.evidence(), &["I6"]);
+        let found = result(&scene.evidence(), "I6");
+        (found.violated, found.excused_count())
+    }
+
+    /// A scene in which runs of `w` may stay held, or wait in their steps `go` and `far`.
+    fn predicting() -> Scene {
+        let steps = [("go", StepStatus::Awaiting), ("far", StepStatus::Waiting)]
+            .map(|(step, status)| (step.to_owned(), status.as_str_name().to_owned()));
+        let predictions = [(String::new(), Prediction { steps: steps.into(), ..Prediction::of(RunStatus::Running) })].into();
+        let mut scene = Scene::new();
+        scene.shape(Shape { workflow: "w".to_owned(), predictions, may_stay_held: true, ..Shape::default() });
+        scene
     }
 
     #[test]
-    fn people_signals_and_far_timers_may_be_waited_for() {
-        let mut scene = Scene::new();
-        let (signal, timer, people) = (scene.start("s", "w"), scene.start("t", "w"), scene.start("p", "w"));
-        scene.push(&signal, event(EventType::StepAwaiting).step("go"));
-        scene.push(&timer, event(EventType::StepWaiting).step("far").due_in(3_600_000));
-        scene.push(&people, event(EventType::AttentionRequested).run_status(RunStatus::NeedsAttention));
-        scene.heal();
-        assert_only(&scene.evidence(), &[]);
+    fn a_run_may_wait_only_if_that_was_predicted() {
+        for (workflow, expected) in [("w", (0, 1)), ("other", (1, 0))] {
+            for waits in [event(StepAwaiting).step("go"), event(StepWaiting).step("far").due_in(3_600_000), event(AttentionRequested)] {
+                let mut scene = predicting();
+                let run = scene.start("r", workflow);
+                scene.push(&run, waits);
+                assert_eq!(judged(scene), expected);
+            }
+        }
     }
 
     #[test]
-    fn a_run_may_wait_for_a_key_that_another_one_has_taken_again_but_not_for_one_that_nobody_holds() {
-        let told = |key: &str, last: EventType| {
-            let mut scene = Scene::new();
-            let (holds, waits) = (scene.start("h", "w"), scene.start("w", "w"));
-            for kind in [EventType::SlotRequested, EventType::SlotGranted, EventType::SlotReleased, EventType::SlotRequested, last] {
+    fn no_prediction_covers_a_run_that_is_stuck() {
+        type Plant = fn(&mut Scene, &str);
+        let mistakes: [(&str, Plant); 11] = [
+            ("a signal is not taken", |scene, run| scene.push(run, event(SignalReceived).signal("go"))),
+            ("an approval is ignored", |scene, run| scene.push(run, event(ApprovalRecorded).step("go"))),
+            ("a timeout does not fire", |scene, run| scene.push(run, event(StepAwaiting).step("go").due_in(1_000))),
+            ("a timer does not fire", |scene, run| scene.push(run, event(StepWaiting).step("far").due_in(1_000))),
+            ("nothing follows a step", |scene, run| scene.push(run, event(EventType::StepEnded).step("go"))),
+            ("a task stays queued", |scene, run| scene.push(run, event(EventType::StepQueued).step("a"))),
+            ("a grant reaches no worker", |scene, run| scene.push(run, event(EventType::StepLeased).step("a"))),
+            ("a worker does not finish", |scene, run| scene.lease(run, "a")),
+            ("the run stays paused", |scene, run| scene.pause(run, true)),
+            ("a node's own worker does not finish", |scene, run| {
+                scene.push(run, event(EventType::StepLeased).step("a"));
+                scene.last_event(run).worker = "node-1/builtin".to_owned();
+            }),
+            ("the end of a child is not noticed", |scene, run| {
+                let child = scene.child(run, "c");
+                scene.succeed(&child);
+            }),
+        ];
+        for (name, plant) in mistakes {
+            let mut scene = predicting();
+            let run = scene.start("r", "w");
+            scene.push(&run, event(StepAwaiting).step("go"));
+            plant(&mut scene, &run);
+            assert_eq!(judged(scene), (1, 0), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_run_may_wait_for_a_key_only_behind_a_run_that_may_stay_open() {
+        let cases = [
+            ("w", "k", SlotGranted, (0, 2)),
+            ("other", "k", SlotGranted, (2, 0)),
+            ("w", "k", SlotReleased, (1, 1)),
+            ("w", "", SlotGranted, (1, 1)),
+        ];
+        for (workflow, key, last, expected) in cases {
+            let mut scene = predicting();
+            let (holds, waits) = (scene.start("h", workflow), scene.start("w", "w"));
+            for kind in [SlotRequested, SlotGranted, SlotReleased, SlotRequested, last, AttentionRequested] {
                 scene.push(&holds, event(kind).key(key));
             }
-            scene.push(&holds, event(EventType::StepAwaiting).step("go"));
-            scene.push(&waits, event(EventType::SlotRequested).key(key));
-            scene.heal();
-            scene.evidence()
-        };
-        assert_only(&told("k", EventType::SlotGranted), &[]);
-        assert_only(&told("k", EventType::SlotReleased), &["I6"]);
-        assert_only(&told("", EventType::SlotGranted), &["I6"]);
+            scene.push(&waits, event(SlotRequested).key(key));
+            assert_eq!(judged(scene), expected);
+        }
     }
 
     #[test]
-    fn a_timer_that_is_overdue_is_an_orphan() {
-        let mut scene = Scene::new();
-        let run = scene.start("t", "w");
-        scene.push(&run, event(EventType::StepWaiting).step("near").due_in(1_000));
-        scene.heal();
-        assert_only(&scene.evidence(), &["I6"]);
+    fn a_parent_may_wait_for_a_held_child_but_not_for_one_that_waits_for_its_key() {
+        for (kind, expected) in [(AttentionRequested, (0, 2)), (SlotRequested, (2, 0))] {
+            let mut scene = predicting();
+            let parent = scene.start("p", "other");
+            scene.push(&parent, event(SlotRequested).key("k"));
+            scene.push(&parent, event(SlotGranted));
+            let child = scene.child(&parent, "c");
+            scene.push(&child, event(kind).key("k"));
+            assert_eq!(judged(scene), expected);
+        }
     }
 
     #[test]
-    fn an_end_that_nobody_recorded_is_an_orphan_and_a_worker_at_work_is_not() {
+    fn a_run_that_its_client_could_not_know_gets_no_signal() {
         let mut scene = Scene::new();
         let run = scene.start("r", "w");
-        scene.lease(&run, "a");
+        scene.get(&run, false);
+        scene.push(&run, event(StepAwaiting).step("go"));
         scene.heal();
         let mut evidence = scene.evidence();
-        assert_only(&evidence, &[]);
-        let mut end = evidence.ledger[0].clone();
-        end.event = quorus_sdk::LedgerEvent::End;
-        end.outcome = "succeeded".to_owned();
-        end.mono_us += 1_000;
-        evidence.ledger.push(end);
-        assert_only(&evidence, &["I6"]);
-    }
-
-    #[test]
-    fn a_worker_that_was_killed_and_never_given_up_is_an_orphan() {
-        let mut scene = Scene::new();
-        let run = scene.start("r", "w");
-        scene.lease(&run, "a");
-        scene.fault("worker-kill", "worker-1", 1_000);
-        scene.heal();
-        assert_only(&scene.evidence(), &["I6"]);
-    }
-
-    #[test]
-    fn a_step_that_was_passed_over_is_an_orphan_and_one_that_nobody_serves_is_unknown() {
-        let mut scene = Scene::new();
-        let waits = scene.start("waits", "w");
-        scene.push(&waits, event(EventType::StepQueued).step("a"));
-        let mut alone = scene.clone();
-        alone.heal();
-        assert_eq!(result(&alone.evidence(), "I6").verdict, Verdict::Unknown);
-        let other = scene.start("other", "w");
-        scene.task(&other, "a");
-        scene.succeed(&other);
-        scene.heal();
-        assert_only(&scene.evidence(), &["I6"]);
-    }
-
-    #[test]
-    fn a_child_that_ended_without_its_parent_is_an_orphan() {
-        let mut scene = Scene::new();
-        let parent = scene.start("p", "w");
-        let child = scene.child(&parent, "c");
-        scene.succeed(&child);
-        scene.heal();
-        assert_only(&scene.evidence(), &["I6"]);
+        evidence.operations[1].ending = Some(Ending::Fail { reason: "RUN_NOT_FOUND".to_owned() });
+        assert_eq!(result(&evidence, "I6").violated, 1);
+        evidence.operations[0].ending = None;
+        assert_eq!(result(&evidence, "I6").excused_count(), 1);
     }
 
     #[test]

@@ -4,22 +4,23 @@
 //! doubt. It is in doubt if an attempt of the generation failed without saying that nothing was
 //! done, timed out, or lost its worker. After a cancelled attempt the step may owe: a compensation
 //! is allowed, but not required. A container owes from its end on if anything in it owes. If a
-//! repair reopens a step, the step owes nothing until it ends again. These rules follow:
+//! repair reopens a step, a doubt remains. These rules follow:
 //! - a compensation begins only for a step that owes it, and only after the steps of the same scope
-//!   with a later end that must be compensated have been. Exceptions: the rewind of a repair, and
-//!   the items of one `for_each`;
+//!   with a later end that must be compensated have been. While a repair rewinds, that holds
+//!   for the steps that need it. The items of one `for_each` have no order;
+//! - a step that succeeded is compensated before it is executed again, except after a point of no return;
 //! - the ledger shows the same: a compensation begins after the previous one of its scope has
 //!   ended;
 //! - no attempt that had ended when a compensation was granted, in its run or in a child run that had
 //!   ended, writes in the ledger after that compensation began. Exception: its worker was frozen;
 //! - when a scope reports that it is compensated, when it is tried again, and when the run ends as
-//!   failed or cancelled: no step that must be compensated is left;
+//!   failed or cancelled: no step that must be compensated is left. Exceptions: a cancel without
+//!   compensation, and a reopened run that did not get its key;
 //! - each step is compensated once, and a run with a compensated step in its own scope never ends
 //!   as succeeded.
 //!
 //! Sources: histories, shapes (`compensated`, `within`), ledger. Limits: a run without a shape is
-//! not judged. The end of a run is not judged after a cancel without compensation, after a
-//! terminate, or if the run needed attention. If a shape has groups but does not say which steps
+//! not judged. A terminate compensates nothing. If a shape has groups but does not say which steps
 //! are in them, the order is only checked between a step and its direct needs.
 
 use std::collections::BTreeMap;
@@ -47,7 +48,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             doubts: BTreeMap::new(),
             undone: BTreeMap::new(),
             rewinds: false,
-            excused: false,
+            keeps_effects: false,
+            lacks_key: false,
         };
         for event in &run.record.events {
             undoing.follow(event, findings);
@@ -73,7 +75,8 @@ fn stopped_first(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings
                 owner.of_type(EventType::AttemptEnded).filter(|ended| ended.sequence < before && path::undoes(&ended.step).is_none())
             {
                 for work in joined.executions(owner.uid(), &ended.step).iter().filter(|work| work.attempt == ended.attempt) {
-                    findings.expect(work.last_deed_us() <= undo.begun_us() || joined.cannot_stop(work), || {
+                    let cause = || joined.cannot_stop(work).then_some("the worker was frozen, or misbehaves");
+                    findings.expect_or_excuse(work.last_deed_us() <= undo.begun_us(), cause, || {
                         Counterexample::new(run.name(), format!("this compensation began while {} was still executed", ended.step))
                             .step(&granted.step)
                             .with(work.testimony().chain(undo.testimony()))
@@ -98,8 +101,10 @@ struct Undoing<'j, 'e> {
     /// Steps of the run's own scope that were compensated, each with the event that records it.
     undone: BTreeMap<&'e str, &'e HistoryEvent>,
     rewinds: bool,
-    /// An operator decided what is compensated, so the end of the run is not judged.
-    excused: bool,
+    /// A cancel without compensation is in force.
+    keeps_effects: bool,
+    /// The run has asked for its concurrency key, and has not got it.
+    lacks_key: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -126,16 +131,21 @@ impl<'e> Undoing<'_, 'e> {
                     self.begins(undone, event, findings);
                 }
             }
-            EventType::StepReopened => self.reopened(step),
-            EventType::ScopeReopened => self.forget(step),
+            EventType::StepReopened => self.reopened(event, findings),
+            // The container goes on, so the effects in it remain.
+            EventType::ScopeReopened => self.owed.retain(|_, entry| entry.step != step),
             EventType::ScopeRetried => {
                 self.nothing_owed(step, event, findings);
                 self.forget(step);
             }
             EventType::PhaseChanged => self.phase(step, event, findings),
-            EventType::RunReopened => self.run_turns(&event.phase),
-            EventType::RunCancelRequested => self.excused |= event.no_compensate,
-            EventType::AttentionRequested | EventType::Repaired => self.excused = true,
+            EventType::RunReopened => {
+                self.keeps_effects &= !matches!(event.phase.as_str(), "running" | "rewinding" | "compensating");
+                self.run_turns(&event.phase);
+            }
+            EventType::RunCancelRequested => self.keeps_effects |= event.no_compensate,
+            EventType::SlotRequested => self.lacks_key = true,
+            EventType::SlotGranted => self.lacks_key = false,
             EventType::RunEnded => self.run_ended(event, findings),
             _ => {}
         }
@@ -174,7 +184,8 @@ impl<'e> Undoing<'_, 'e> {
                 Some(true)
             }
             (Some(_), StepStatus::Failed | StepStatus::Cancelled) => self.doubts.get(step).copied(),
-            (None, StepStatus::Succeeded | StepStatus::Failed | StepStatus::Cancelled) if is_container => self.must_inside(step),
+            (Some(_), StepStatus::Skipped) if is_container || self.doubts.contains_key(step) => Some(false),
+            (None, _) if is_container => self.must_inside(step),
             _ => None,
         };
         if let Some(must) = must {
@@ -213,11 +224,14 @@ impl<'e> Undoing<'_, 'e> {
         };
         let scope = self.run.scope(undone);
         let side_by_side = undone.ends_with(']');
-        if self.rewinds || side_by_side {
+        if side_by_side {
             return;
         }
         let later = self.of_scope(&scope).find(|other| {
-            other.must && other.step != undone && other.end.sequence > entry.end.sequence && (!self.blind || self.needs(other.step, undone))
+            other.must
+                && other.step != undone
+                && other.end.sequence > entry.end.sequence
+                && (!self.blind && !self.rewinds || self.needs(other.step, undone))
         });
         findings.expect(later.is_none(), || {
             Counterexample::new(self.run.name(), "a step is compensated before a step that ended later")
@@ -274,7 +288,12 @@ impl<'e> Undoing<'_, 'e> {
         // If the scope has a compensation of its own, that replaces those of its steps.
         let own = self.run.planned(scope).is_some_and(|planned| planned.compensated) && !scope.ends_with(']') && !scope.is_empty();
         let left: Vec<_> = self.of_scope(scope).filter(|entry| entry.must && !own).copied().collect();
-        findings.expect(left.is_empty(), || {
+        let cause = || match event.r#type() {
+            EventType::RunEnded if self.keeps_effects => Some("the run was cancelled without compensation"),
+            EventType::RunEnded if self.lacks_key => Some("the reopened run did not get its key"),
+            _ => None,
+        };
+        findings.expect_or_excuse(left.is_empty(), cause, || {
             let names: Vec<_> = left.iter().map(|entry| entry.step).collect();
             Counterexample::new(self.run.name(), format!("these steps took effect, and were not compensated: {}", names.join(", ")))
                 .step(scope)
@@ -292,18 +311,26 @@ impl<'e> Undoing<'_, 'e> {
                 )
                 .with(self.undone.values().copied().chain([event]).map(|event| self.joined.clock.event(event)))
             }),
-            RunStatus::Failed | RunStatus::Cancelled if !self.excused => self.nothing_owed("", event, findings),
+            RunStatus::Failed | RunStatus::Cancelled => self.nothing_owed("", event, findings),
             _ => {}
         }
     }
 
-    /// After a reopening the earlier effects of a step may still be compensated, but need not be.
-    fn reopened(&mut self, step: &'e str) {
+    /// Until a reopened step ends again, its earlier effects may be compensated, but need not be.
+    fn reopened(&mut self, event: &'e HistoryEvent, findings: &mut Findings) {
+        let step = event.step.as_str();
         let before = self.find(step).filter(|_| !self.is_container(step));
         self.forget(step);
         if let Some(before) = before {
             self.owed.insert((self.run.scope(step), before.end.sequence), Entry { must: false, ..before });
-            self.doubts.insert(step, false);
+            self.doubts.insert(step, before.must);
+            let bound = self.run.of_type(EventType::NoReturnBound).find(|bound| bound.sequence < event.sequence);
+            let cause = || bound.map(|_| "the run had passed a point of no return");
+            findings.expect_or_excuse(!before.must || before.end.step_status() != StepStatus::Succeeded, cause, || {
+                Counterexample::new(self.run.name(), "a step that succeeded begins again, and was not compensated")
+                    .step(step)
+                    .with([before.end, event].map(|event| self.joined.clock.event(event)))
+            });
         }
     }
 
@@ -526,5 +553,29 @@ mod tests {
         assert_only(&with(true, RunStatus::Cancelled), &[]);
         assert_only(&with(false, RunStatus::Terminated), &[]);
         assert_only(&with(false, RunStatus::Cancelled), &["I7"]);
+    }
+
+    #[test]
+    fn a_repair_excuses_no_missing_compensation() {
+        for (undoes, wrong) in [(true, &[][..]), (false, &["I7"])] {
+            for (repair, phase, end) in [("compensate", "compensating", RunStatus::Failed), ("restart", "rewinding", RunStatus::Succeeded)]
+            {
+                let mut scene = Scene::new();
+                scene.shape(shape());
+                let run = scene.start("r", "w");
+                scene.task(&run, "a");
+                scene.push(&run, event(EventType::AttentionRequested));
+                scene.repair(&run, repair, phase, end);
+                if undoes {
+                    scene.task(&run, "a:compensate");
+                }
+                if repair == "restart" {
+                    scene.push(&run, event(EventType::PhaseChanged).phase("running"));
+                    scene.push(&run, event(EventType::StepReopened).step("a"));
+                }
+                scene.end(&run, end);
+                assert_only(&scene.evidence(), wrong);
+            }
+        }
     }
 }

@@ -9,42 +9,29 @@
 //! - if `i` was skipped in `g`, and not by an operator, no attempt of `i` was granted in `g`;
 //! - `i` becomes ready for the first time at most once in `g`, so a join fires once.
 //!
-//! A run has predicted outcomes, too. They are judged if the run was not cancelled, terminated,
-//! repaired or reopened, and if nothing timed out but signals whose timeout was predicted:
+//! A run has predicted outcomes, too: from its start, and anew from each repair. When it ends or needs attention:
 //! - the status of the run and of its steps is the predicted one;
 //! - if an instance is predicted to fail `n` times: none of its first `n` attempts succeeded (each
 //!   failed, or its worker died), and at most `n` attempts failed.
 //!
+//! A cancel, a terminate or a failure that depends on faults excuses a deviation that came after it.
+//!
 //! Sources: histories, ledger, shapes. Limits: runs without a shape are not judged. The prediction
 //! is looked up by the run's input or its digest, else the one for any input is used.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorus_proto::v1::{EventType, HistoryEvent, StepStatus};
-use quorus_sdk::content_digest;
 
 use crate::{
     findings::{Findings, Invariant},
     joined::{Joined, RunView, StepView},
     path,
-    record::Prediction,
-    standing,
+    predicted::{self, Part},
     verdict::Counterexample,
 };
 
 pub(crate) const INVARIANT: Invariant = Invariant { id: "I8", title: "steps in order, branches and ends as predicted", check };
-
-/// Failure types that the cluster creates after a timeout or a lost worker. Through them, faults
-/// can change the outcome of a run.
-const OF_TIME: [&str; 7] = [
-    "QuorusAttemptTimeout",
-    "QuorusHeartbeatTimeout",
-    "QuorusScheduleTimeout",
-    "QuorusStepTimeout",
-    "QuorusRunTimeout",
-    "QuorusPreemptionLimit",
-    "QuorusInterrupted",
-];
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values().filter(|run| run.plan.is_some()) {
@@ -53,8 +40,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             begins(joined, run, step, findings);
             once(joined, run, step, view, findings);
         }
-        if let Some(prediction) = prediction(run) {
-            as_predicted(joined, run, prediction, findings);
+        for part in predicted::parts(joined, run) {
+            as_predicted(joined, run, &part, findings);
         }
     }
 }
@@ -148,67 +135,41 @@ fn once(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>,
     }
 }
 
-fn prediction<'e>(run: &RunView<'e>) -> Option<&'e Prediction> {
-    let predictions = &run.plan.as_ref()?.shape.predictions;
-    let payload = run.started()?.payload.as_ref();
-    let by_text = payload.and_then(|payload| std::str::from_utf8(&payload.data).ok()).and_then(|text| predictions.get(text));
-    by_text.or_else(|| predictions.get(&content_digest(payload))).or_else(|| predictions.get(""))
-}
-
-/// True if anything timed out that the prediction did not foresee. Foreseen are the timeout of a
-/// signal that is never sent, and that of a child with such a signal. The group or loop around them
-/// may then fail with the same failure type.
-fn time_ran_out(run: &RunView<'_>, prediction: &Prediction) -> bool {
-    let kind = |step: &str| run.planned(step).map(|planned| planned.kind.as_str());
-    let is_to_fail = |step: &str| prediction.steps.get(step).is_some_and(|wanted| wanted == StepStatus::Failed.as_str_name());
-    let foreseen = |step: &str| matches!(kind(step), Some("signal" | "workflow")) && is_to_fail(step);
-    let holds_others = |step: &str| matches!(kind(step), None | Some("group" | "for_each" | "repeat"));
-    let of_time = |event: &HistoryEvent| {
-        let failure = event.failure.as_ref()?;
-        OF_TIME.into_iter().find(|kind| *kind == failure.r#type).map(|kind| (event.step.clone(), kind))
+fn as_predicted<'e>(joined: &Joined<'e>, run: &RunView<'e>, part: &Part<'e>, findings: &mut Findings) {
+    let Some((prediction, end)) = part.prediction.zip(part.result()) else { return };
+    let disturbance = part.disturbance(run);
+    let cause_of = |event: Option<&HistoryEvent>| {
+        let cause = disturbance.filter(|(since, _)| event.is_none_or(|event| *since <= event.sequence));
+        move || cause.map(|(_, cause)| cause)
     };
-    let all: Vec<(String, &str)> = run.record.events.iter().filter_map(of_time).collect();
-    let passed_on: BTreeSet<&str> = all.iter().filter(|(step, _)| foreseen(step)).map(|(_, kind)| *kind).collect();
-    let is_passed_on = |step: &str, kind: &str| holds_others(step) && passed_on.contains(kind);
-    all.iter().any(|(step, kind)| !foreseen(step) && !is_passed_on(step, kind))
-}
-
-fn as_predicted(joined: &Joined<'_>, run: &RunView<'_>, prediction: &Prediction, findings: &mut Findings) {
-    let status = standing::statuses(&run.record.events).last().copied().unwrap_or_default();
-    let touched =
-        |event: &HistoryEvent| matches!(event.r#type(), EventType::RunCancelRequested | EventType::Repaired | EventType::RunReopened);
-    let by_somebody = status == quorus_proto::v1::RunStatus::Terminated || run.record.events.iter().any(touched);
-    if !standing::is_final(status) || by_somebody || time_ran_out(run, prediction) {
-        return;
-    }
-    let end = run.of_type(EventType::RunEnded).last();
+    let status = end.run_status().as_str_name();
     if !prediction.status.is_empty() {
-        findings.expect(prediction.status == status.as_str_name(), || {
-            let failures = run.record.events.iter().filter(|event| event.failure.is_some()).take(4);
-            Counterexample::new(
-                run.name(),
-                format!("the predicted end of the run is {}, but it ended as {}", prediction.status, status.as_str_name()),
-            )
-            .with(failures.chain(end).map(|event| joined.clock.event(event)))
+        findings.expect_or_excuse(prediction.status == status, cause_of(Some(end)), || {
+            let failures = part.events.iter().filter(|event| event.failure.is_some() || !event.repair.is_empty()).take(4);
+            Counterexample::new(run.name(), format!("the predicted end of the run is {}, but it ended as {status}", prediction.status))
+                .with(failures.chain([end]).map(|event| joined.clock.event(event)))
         });
     }
+    // An end from before this part may stand only because the step did not get to run again.
+    let own_end = |step: &str| part.end_of(run, step).filter(|end| end.sequence >= part.events[0].sequence);
     for (step, wanted) in &prediction.steps {
-        let last = run.steps.get(step.as_str()).and_then(|view| view.of_type(EventType::StepEnded).last()).map(|(_, event)| event);
+        let last = part.end_of(run, step);
         // A step without an end event never became ready; its predicted status is then "cancelled".
         let found = last.map_or(StepStatus::Cancelled.as_str_name(), |event| event.step_status().as_str_name());
-        findings.expect(found == wanted, || {
+        findings.expect_or_excuse(found == wanted, cause_of(own_end(step)), || {
             Counterexample::new(run.name(), format!("the predicted end of the step is {wanted}, but it is {found}"))
                 .step(step)
-                .with(last.into_iter().chain(end).map(|event| joined.clock.event(event)))
+                .with(last.into_iter().chain([end]).map(|event| joined.clock.event(event)))
         });
     }
     for (step, wanted) in &prediction.failures {
-        let attempts = run.steps.get(step.as_str()).map(|view| view.attempts.as_slice()).unwrap_or_default();
+        let attempts = run.steps.get(step.as_str()).into_iter().flat_map(|view| &view.attempts);
+        let attempts: Vec<_> = attempts.filter(|attempt| attempt.leased.sequence <= part.so_far.len() as u64).collect();
         let (wanted, failed) = (*wanted as usize, attempts.iter().filter(|attempt| attempt.outcome() == "failed").count());
         // The attempt number decides whether an attempt is planned to fail. If the worker of such
         // an attempt dies, no later attempt fails in its place.
         let came_off = attempts.get(..wanted).is_some_and(|first| first.iter().all(|attempt| attempt.outcome() != "succeeded"));
-        findings.expect(came_off && failed <= wanted, || {
+        findings.expect_or_excuse(came_off && failed <= wanted, cause_of(own_end(step)), || {
             Counterexample::new(run.name(), format!("{wanted} attempts were planned to fail, and {failed} failed"))
                 .step(step)
                 .with(attempts.iter().filter_map(|attempt| attempt.ended).map(|event| joined.clock.event(event)))
@@ -241,6 +202,7 @@ mod tests {
             workflow: "w".to_owned(),
             steps: vec![task("a", &[]), task("b", &["a"]), task("items[].x", &[]), task("items[].y", &["items[].x"])],
             predictions: [(String::new(), prediction)].into(),
+            ..Shape::default()
         }
     }
 
@@ -378,5 +340,45 @@ mod tests {
         scene.succeed(&run);
         let evidence = scene.evidence();
         assert_only(&evidence, &["I8"]);
+    }
+
+    #[test]
+    fn a_cancel_excuses_nothing_that_came_before_it() {
+        let mut scene = Scene::new();
+        scene.shape(shape());
+        let run = scene.start("r", "w");
+        scene.fail_attempt(&run, "a", 500);
+        scene.task(&run, "a");
+        scene.fail(&run, "b", true);
+        scene.cancel(&run);
+        scene.end(&run, RunStatus::Cancelled);
+        let found = crate::testing::result(&scene.evidence(), "I8");
+        assert_eq!((found.violated, found.excused_count()), (1, 1));
+    }
+
+    #[test]
+    fn a_timeout_that_the_step_recovers_from_excuses_nothing() {
+        let mut evidence = legal();
+        each_event(&mut evidence, |event| match &mut event.failure {
+            Some(failure) => failure.r#type = "QuorusAttemptTimeout".to_owned(),
+            None => event.run_status = RunStatus::Failed.into(),
+        });
+        assert_eq!(crate::testing::result(&evidence, "I8").violated, 1);
+    }
+
+    #[test]
+    fn a_run_is_judged_before_and_after_its_repair() {
+        let with = |predicted: RunStatus, end: RunStatus| {
+            let mut scene = Scene::new();
+            scene.shape(Shape { predictions: [(String::new(), Prediction::of(predicted))].into(), ..shape() });
+            let run = scene.start("r", "w");
+            scene.push(&run, event(EventType::AttentionRequested).run_status(RunStatus::NeedsAttention));
+            scene.repair(&run, "retry", "running", RunStatus::Succeeded);
+            scene.end(&run, end);
+            scene.evidence()
+        };
+        assert_only(&with(RunStatus::NeedsAttention, RunStatus::Succeeded), &[]);
+        assert_only(&with(RunStatus::Succeeded, RunStatus::Succeeded), &["I8"]);
+        assert_only(&with(RunStatus::NeedsAttention, RunStatus::Failed), &["I8"]);
     }
 }

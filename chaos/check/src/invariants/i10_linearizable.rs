@@ -8,7 +8,8 @@
 //! - for operations `p`, `q` that did not ask for stale answers: if `p` ended before `q` was
 //!   invoked, `version(p) <= version(q)`. So no client reads an older state than any client was
 //!   told before;
-//! - no such operation is answered "not found" after the start of the run was acknowledged.
+//! - no such operation is answered "not found" after the start of the run was acknowledged, and
+//!   before the run was removed.
 //!
 //! The history orders the versions totally, so these rules are all that linearizability requires,
 //! and no search is needed. The first allowed version is always the best choice, because a version
@@ -123,7 +124,8 @@ fn not_found(joined: &Joined<'_>, findings: &mut Findings) {
         let Some(reason) = operation.refusal().filter(|_| is_read && start.acked_us() < testimony::signed(operation.invoked_us)) else {
             continue;
         };
-        findings.expect(!reason.to_ascii_uppercase().contains("NOT_FOUND"), || {
+        let cause = || joined.met_removal(operation).then_some(crate::requests::REMOVED);
+        findings.expect_or_excuse(!reason.to_ascii_uppercase().contains("NOT_FOUND"), cause, || {
             Counterexample::new(operation.call.run(), "a client was told that a run is not there after its start was acknowledged")
                 .with(testimony::operation(start))
                 .with(testimony::operation(operation))

@@ -4,7 +4,7 @@
 //! that has the highest applied index:
 //! - if `index(r) = index(m)`, their terms and digests are equal;
 //! - every run of `r` is a run of `m` with the same identity, and its history is a prefix of the
-//!   one in `m`; with equal indexes the histories are equal;
+//!   one in `m`; with equal indexes the histories are equal. If `r` lags, `m` may have removed the run;
 //! - with equal indexes, every run of `m` is a run of `r`.
 //!
 //! Every history begins with the start of its run and has the sequences `1, 2, 3, ...`. No run is
@@ -75,7 +75,8 @@ pub(crate) fn agree(joined: &Joined<'_>, most: &Replica, other: &Replica, findin
     for run in &other.runs {
         let known = runs.get(run.run_uid.as_str());
         let difference = known.map_or(Some(0), |known| difference(known, run, level));
-        findings.expect(difference.is_none(), || {
+        let cause = || joined.evidence.removed_us(&run.run_uid).filter(|_| known.is_none() && !level).map(|_| crate::requests::REMOVED);
+        findings.expect_or_excuse(difference.is_none(), cause, || {
             let position = difference.unwrap_or_default();
             let line = |replica: &Replica, run: Option<&RecordedRun>| -> Testimony {
                 let event = run.and_then(|run| run.events.get(position)).map(|event| joined.clock.event(event).said);

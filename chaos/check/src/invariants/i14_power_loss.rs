@@ -2,7 +2,7 @@
 //!
 //! The invariant applies if unsynced writes were lost, on one node or on all at once. Up to the
 //! last loss of power:
-//! - every start, signal, approval, cancel and terminate that was acknowledged is kept, as I1 and
+//! - every start and every change of a run that was acknowledged is kept, as I1 and
 //!   I11 demand;
 //! - every step with an attempt that is recorded as succeeded has an outcome.
 //!

@@ -38,7 +38,7 @@ const BOUND_TIMES: u64 = 6;
 const NO_ROOM: [&str; 6] = ["RESOURCE_EXHAUSTED", "EXHAUSTED", "OVERLOAD", "BUSY", "NO_ROOM", "TOO_MANY"];
 
 /// Words in the reasons of refusals that are unrelated to load.
-const OTHER: [&str; 2] = ["EXISTS", "CONFLICT"];
+const OTHER: [&str; 3] = ["EXISTS", "CONFLICT", "PURGED"];
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     let loads: Vec<_> =
@@ -59,7 +59,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         let is_of_disk = says(operation, &["DISK_FULL"])
             && full_disks.any(|window| window.from_us - RECOVERY_US <= at && at <= window.to_us.saturating_add(RECOVERY_US));
         let summary = match load {
-            Some(_) if is_start && !says(operation, &NO_ROOM) && !says(operation, &OTHER) && !is_of_disk => {
+            Some(_) if is_start && !says(operation, &NO_ROOM) && !says(operation, &OTHER) => {
                 "a start was refused under load for another reason than missing capacity"
             }
             Some(_) if is_read && says(operation, &NO_ROOM) => "a read was refused for missing capacity",
@@ -68,7 +68,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             }
             _ => "",
         };
-        findings.expect(summary.is_empty(), || {
+        let cause = || is_of_disk.then_some("a disk was full");
+        findings.expect_or_excuse(summary.is_empty(), cause, || {
             Counterexample::new(operation.call.run(), summary)
                 .with(testimony::operation(operation))
                 .with(loads.iter().map(|window| testimony::fault(window.fault)))

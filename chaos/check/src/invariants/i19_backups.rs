@@ -7,6 +7,9 @@
 //! - The history of each run is the beginning of its history in the old cluster.
 //! - The shards fit together: no run knows of something that its parent or its child has not done yet.
 //!
+//! A run may be missing if it was removed before the backup had that time, or if it has a short retention: a restored cluster
+//! removes runs, too.
+//!
 //! The evidence of an experiment has no restored clusters. The simulation makes them, and adds this verdict to the others.
 
 use std::collections::BTreeMap;
@@ -15,7 +18,8 @@ use quorus_proto::v1::{EventType, HistoryEvent};
 
 use crate::{
     Counterexample, Findings, InvariantResult,
-    record::{Ending, Evidence, RecordedRun},
+    record::{Call, Ending, Evidence, RecordedRun},
+    requests::REMOVED,
 };
 
 /// Runs by their uid.
@@ -43,28 +47,36 @@ pub fn judge(evidence: &Evidence, restored: &[Restored], failures: &[String]) ->
     let old = evidence.histories();
     for cluster in restored {
         let runs: Runs<'_> = cluster.runs.iter().map(|run| (run.run_uid.as_str(), run)).collect();
-        let mut expect = |holds: bool, run: &str, what: &str| {
-            findings.expect(holds, || Counterexample::new(run, format!("restored to {}: run {run} {what}", cluster.time)));
+        let is_removed = |uid: &str| {
+            let expires = old.get(uid).is_some_and(|run| evidence.stored.retention_ms.contains_key(&run.workflow));
+            !runs.contains_key(uid) && (expires || evidence.removed_us(uid).is_some_and(|removed| removed <= cluster.shown_us))
+        };
+        // The removal of one of the runs `about` excuses the fact.
+        let mut expect = |holds: bool, about: &[&str], run: &str, what: &str| {
+            let cause = || about.iter().any(|uid| is_removed(uid)).then_some(REMOVED);
+            findings.expect_or_excuse(holds, cause, || Counterexample::new(run, format!("restored to {}: run {run} {what}", cluster.time)));
         };
         let mut first_asked: BTreeMap<&str, u64> = BTreeMap::new();
         for operation in &evidence.operations {
-            first_asked.entry(operation.call.run()).or_insert(operation.invoked_us);
+            if let Call::Start { run_id, .. } = &operation.call {
+                first_asked.entry(run_id).or_insert(operation.invoked_us);
+            }
             let Some(Ending::Ok(answer)) = &operation.ending else { continue };
             if !answer.run_uid.is_empty() && operation.ended_us.is_some_and(|ended| ended <= cluster.complete_us) {
                 let is_there = runs.get(answer.run_uid.as_str()).is_some_and(|run| run.events.len() as u64 >= answer.sequence);
-                expect(is_there, operation.call.run(), "lacks what was acknowledged before that time");
+                expect(is_there, &[&answer.run_uid], operation.call.run(), "lacks what was acknowledged before that time");
             }
         }
         for run in &cluster.runs {
             let is_later = run.parent_uid.is_empty() && first_asked.get(run.run_id.as_str()).is_some_and(|asked| *asked > cluster.shown_us);
-            expect(!is_later, &run.run_id, "was started after the backup had that time");
+            expect(!is_later, &[], &run.run_id, "was started after the backup had that time");
             let is_beginning = old.get(run.run_uid.as_str()).is_some_and(|old| old.events.starts_with(&run.events));
-            expect(is_beginning, &run.run_id, "has a history that it never had in the old cluster");
+            expect(is_beginning, &[], &run.run_id, "has a history that it never had in the old cluster");
         }
         for child in old.values().filter(|run| !run.parent_uid.is_empty()) {
             let Some(parent) = old.get(child.parent_uid.as_str()) else { continue };
             let misfit = misfit(parent, child, &runs);
-            expect(misfit.is_none(), &child.run_id, misfit.unwrap_or_default());
+            expect(misfit.is_none(), &[&parent.run_uid, &child.run_uid], &child.run_id, misfit.unwrap_or_default());
         }
     }
     findings.into_named("I19", "a backup can be restored", None)
@@ -100,7 +112,7 @@ mod tests {
     use super::*;
     use crate::{
         Verdict,
-        record::{Answer, Call, Operation, Replica},
+        record::{Answer, Operation, RemovedRun, Replica},
     };
 
     fn run(uid: &str, parent: &str, kinds: &[EventType]) -> RecordedRun {
@@ -120,7 +132,8 @@ mod tests {
         let parent = run("parent", "", &[RunStarted, ChildRequested, ChildStarted, ChildEnded, RunEnded]);
         let child = run("child", "parent", &[RunStarted, RunEnded, ParentNotified]);
         let ending = Some(Ending::Ok(Answer { run_uid: "parent".to_owned(), sequence: 2, ..Answer::default() }));
-        let call = Call::Get { run_id: "parent".to_owned(), stale: false };
+        let (request_id, workflow, input_sha256) = Default::default();
+        let call = Call::Start { run_id: "parent".to_owned(), request_id, workflow, input_sha256, retried: false };
         let operation = Operation { id: 1, client: "c".to_owned(), call, invoked_us: 10, ended_us: Some(20), ending };
         let replica = Replica { shard: 1, runs: vec![parent, child], ..Replica::default() };
         Evidence { operations: vec![operation], replicas: vec![replica], ..Evidence::default() }
@@ -162,5 +175,15 @@ mod tests {
     #[test]
     fn a_restore_that_fails_is_a_violation() {
         assert_eq!(judge(&evidence(), &[], &["a file is missing".to_owned()]).verdict, Verdict::Violated);
+    }
+
+    #[test]
+    fn only_a_removal_before_the_backup_excuses_a_missing_run() {
+        for (removed_us, violated) in [(50, 0), (100, 1)] {
+            let mut evidence = evidence();
+            let run = evidence.replicas[0].runs.remove(0);
+            evidence.stored.removed.push(RemovedRun { run, shard: 1, removed_us });
+            assert_eq!(judge(&evidence, &[restored([0, 0], 20, 99)], &[]).violated, violated);
+        }
     }
 }

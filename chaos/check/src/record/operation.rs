@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Prediction;
+
 /// A request of a client, from sending it to what the client knows about its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
@@ -77,6 +79,45 @@ pub enum Call {
         /// Id of the run.
         run_id: String,
     },
+    /// Repairs or migrates a run. The request has a request id.
+    Repair {
+        /// Id of the run.
+        run_id: String,
+        /// `retry`, `restart`, `skip`, `compensate` or `migrate`.
+        repair: String,
+        /// The step of a restart or a skip; otherwise empty.
+        step: String,
+        /// The reason of the request. It is unique within the run, so it identifies the repair in the history.
+        reason: String,
+        /// What the run comes to after this repair. It replaces the earlier prediction.
+        then: Prediction,
+    },
+    /// Adds a remark to a run. The request has a request id.
+    Annotate {
+        /// Id of the run.
+        run_id: String,
+        /// The remark, which is unique within the run.
+        text: String,
+    },
+    /// Starts a run that executes a failed item again. The answer is about that run.
+    Redrive {
+        /// Id of the run that has the item.
+        run_id: String,
+        /// Path of the item.
+        step: String,
+    },
+    /// Takes a failed item off the list of dead letters.
+    Discard {
+        /// Id of the run that has the item.
+        run_id: String,
+        /// The reason of the request, which is unique within the run.
+        reason: String,
+    },
+    /// Removes an ended run.
+    Purge {
+        /// Id of the run.
+        run_id: String,
+    },
     /// Reads a run.
     Get {
         /// Id of the run.
@@ -141,6 +182,26 @@ pub struct Answer {
 }
 
 impl Call {
+    /// The kind of the request in one word. Each kind of repair has its own.
+    pub fn kind(&self) -> &str {
+        match self {
+            Self::Start { .. } => "start",
+            Self::Signal { .. } => "signal",
+            Self::Approve { .. } => "approve",
+            Self::Cancel { .. } => "cancel",
+            Self::Terminate { .. } => "terminate",
+            Self::Pause { .. } => "pause",
+            Self::Resume { .. } => "resume",
+            Self::Annotate { .. } => "annotate",
+            Self::Redrive { .. } => "redrive",
+            Self::Discard { .. } => "discard",
+            Self::Purge { .. } => "purge",
+            Self::Get { .. } => "get",
+            Self::Complete { .. } => "complete",
+            Self::Repair { repair, .. } => repair,
+        }
+    }
+
     /// The run that the request names: its id, or its uid if the caller only knows that.
     pub fn run(&self) -> &str {
         match self {
@@ -151,6 +212,11 @@ impl Call {
             | Self::Terminate { run_id }
             | Self::Pause { run_id }
             | Self::Resume { run_id }
+            | Self::Repair { run_id, .. }
+            | Self::Annotate { run_id, .. }
+            | Self::Redrive { run_id, .. }
+            | Self::Discard { run_id, .. }
+            | Self::Purge { run_id }
             | Self::Get { run_id, .. } => run_id,
             Self::Complete { run_uid, .. } => run_uid,
         }

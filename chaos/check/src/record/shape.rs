@@ -16,6 +16,9 @@ pub struct Shape {
     pub steps: Vec<StepShape>,
     /// The predicted outcomes, by the digest of the run's input. The key "" is for any input.
     pub predictions: BTreeMap<String, Prediction>,
+    /// True if a run that needs attention may be left so. I8 judges whether it should have come to that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_stay_held: bool,
 }
 
 /// The structure of a step, as its generator intended it.
@@ -42,15 +45,26 @@ pub struct StepShape {
     /// True if a policy denies the step whenever it is ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub denied: bool,
+    /// True if the step has `on_crash: fail`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub at_most_once: bool,
 }
 
-/// The predicted outcome of a run that is not cancelled, terminated or repaired.
+/// What a run that nobody stops comes to: its first end, or its first request for attention.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prediction {
-    /// Status of the run, as `RUN_STATUS_…`; empty if it can't be predicted.
+    /// Status of the run, as `RUN_STATUS_…`; empty if it can't be predicted. A run may stay open only in this
+    /// status, and its steps may go on waiting only if they are predicted as awaiting or waiting.
     pub status: String,
     /// Statuses of the predictable steps, as `STEP_STATUS_…`, by full path.
     pub steps: BTreeMap<String, String>,
     /// How many attempts the worker fails on purpose, by the full path of the step.
     pub failures: BTreeMap<String, u32>,
+}
+
+impl Prediction {
+    /// Predicts only the status of the run.
+    pub fn of(status: quorus_proto::v1::RunStatus) -> Self {
+        Self { status: status.as_str_name().to_owned(), ..Self::default() }
+    }
 }
