@@ -24,7 +24,10 @@ use quorus_node_base::{
 };
 use quorus_node_request::audit::AuditLog;
 use quorus_node_state::archive::Storages;
-use quorus_node_workers::gateway::{StepLogs, StepPrinter};
+use quorus_node_workers::{
+    executors::Outside,
+    gateway::{StepLogs, StepPrinter},
+};
 use quorus_raft::{
     Net, Options,
     disk::{Disk, DiskError, RocksDisk, RocksOptions},
@@ -84,6 +87,8 @@ pub struct Platform {
     pub space: DiskSpace,
     /// The folders and object storages for backups.
     pub storages: Storages,
+    /// Answers the HTTP requests of built-in steps and notifiers. `None`: they go to the network of the machine.
+    pub outside: Option<Arc<dyn Outside>>,
     /// The options of the replication. The identity of the node and its Raft times are taken from
     /// the configuration.
     pub replication: Options,
@@ -101,7 +106,8 @@ impl Platform {
         let data_error = |source| Error::DataFolder { path: path.clone(), source };
         // While a table is copied and its files are merged, the copy can have twice the size of the table.
         let copy_bytes_max = space.free_bytes().map_or(u64::MAX, |free| free / 2);
-        let options = RocksOptions { copy_bytes_max, tasks: tasks.clone(), ..RocksOptions::default() };
+        let sizes = quorus_node_base::crash_point::small_memtable_bytes().map_or_else(RocksOptions::default, RocksOptions::with_memtables);
+        let options = RocksOptions { copy_bytes_max, tasks: tasks.clone(), ..sizes };
         let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(&path, &options).map_err(data_error)?);
         let printer = config.log.steps.then(|| StepPrinter::new(disk.clone()));
         let logs_error = |source| Error::StepLogs { path: config.node.data_dir.join("logs"), source };
@@ -120,6 +126,7 @@ impl Platform {
             logs: StepLogs::open(&config.node.data_dir, printer, &tasks).map_err(logs_error)?,
             space,
             storages: Storages::default(),
+            outside: None,
             replication: Options { tasks, ..Options::default() },
         })
     }

@@ -38,7 +38,7 @@ use quorus_node_state::{
     store::ShardStore,
     system::{SystemPort, SystemStore},
 };
-use quorus_node_workers::gateway::Gateway;
+use quorus_node_workers::{executors::Outside, gateway::Gateway};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, ShardId, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
@@ -100,6 +100,8 @@ pub struct ServiceContext {
     pub erasure: Erasure,
     /// Opens the archives of backups.
     pub storages: Storages,
+    /// Answers the HTTP requests of built-in steps and notifiers. `None`: they go to the network of the machine.
+    pub outside: Option<Arc<dyn Outside>>,
     /// The storages from which this node may read the files of steps.
     pub files: crate::run_files::Readable,
     /// The settings of this node.

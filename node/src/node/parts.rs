@@ -239,6 +239,7 @@ fn service_context(
         erasure: quorus_node_cluster::upkeep::Erasure::default(),
         starts: AtomicU32::new(clock.unique() as u32),
         storages: platform.storages.clone(),
+        outside: platform.outside.clone(),
         files: quorus_node_service::run_files::Readable::new(&config.files),
         config: Config::clone(config),
         peers: peers.clone(),

@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 pub(super) fn start(url: Url, api: Arc<ServiceContext>, stop: CancellationToken) {
     api.host.tasks().restartable(Restartable::AttentionUrl, &stop, (url, api.clone(), BTreeSet::new()), |(url, api, told)| {
         Box::pin(async move {
-            let client = OperatorClient::default();
+            let client = OperatorClient::new(api.outside.clone());
             let mut pause = LOOK_EVERY;
             loop {
                 tokio::time::sleep(pause).await;

@@ -56,7 +56,7 @@ impl NotSent {
 impl Sender {
     /// Creates a sender of messages.
     pub fn new(context: &ServiceContext) -> Self {
-        Self { client: OperatorClient::default(), secrets: context.secrets.clone(), system: context.system.clone() }
+        Self { client: OperatorClient::new(context.outside.clone()), secrets: context.secrets.clone(), system: context.system.clone() }
     }
 
     /// Sends a message to a receiver.

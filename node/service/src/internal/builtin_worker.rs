@@ -16,7 +16,8 @@ pub fn start_builtin_worker(config: &Config, lease: Duration, context: &Arc<Serv
         tracing::warn!(why, "secrets in Vault can't be used");
     }
     let signals = Arc::new(EmittedSignals::new(context.clone()));
-    let services = Services::new(AllowedAddresses::new(config.http_allow_private.clone()), context.secrets.clone(), signals);
+    let allowed_addresses = AllowedAddresses::new(config.http_allow_private.clone());
+    let services = Services::new(allowed_addresses, context.secrets.clone(), signals, context.outside.clone());
     let clock = context.clock.clone();
     let arguments = executors::Arguments {
         gateway: context.gateway.clone(),

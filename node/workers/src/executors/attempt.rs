@@ -243,7 +243,10 @@ async fn execute(services: Arc<Services>, mut attempt: Attempt) -> Ending {
     {
         return fault.ending();
     }
-    let ending = services.execute(&attempt).await;
+    let ending = match &services.outgoing.outside {
+        None => services.execute(&attempt).await,
+        Some(outside) => outside.witness(&attempt.task, Box::pin(services.execute(&attempt))).await,
+    };
     let derived = std::mem::take(&mut *attempt.derived.lock());
     if !derived.is_empty() {
         attempt.secrets = Arc::new(attempt.secrets.masking(derived));

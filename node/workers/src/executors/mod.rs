@@ -12,6 +12,7 @@
 //!   the crate `quorus_lease`.
 //! - [`attempt`]: what an executor gets and returns. Inserts secrets, and masks them in results.
 //! - [`outgoing`]: HTTP calls, to allowed addresses ([`quorus_node_base::net::addresses`]), also after a [`redirect`].
+//! - [`outside`]: what answers these calls in a simulation.
 //! - [`answer`]: headers and bodies of answers as values. [`form`]: mappings as queries and forms.
 //! - [`auth`]: the credentials of requests: secret addresses, Basic, OAuth 2 and AWS signatures.
 //! - One file for each kind of step.
@@ -33,6 +34,7 @@ mod gate;
 mod http;
 mod operator;
 mod outgoing;
+mod outside;
 mod redirect;
 mod services;
 mod session;
@@ -43,6 +45,7 @@ mod testing;
 pub use cloud_event::{CloudEvent, STRUCTURED};
 pub use emit::{SignalError, SignalRequest, Signals};
 pub use operator::{NotTaken, OperatorClient};
+pub use outside::Outside;
 pub use services::Services;
 pub use session::{Arguments, start};
 

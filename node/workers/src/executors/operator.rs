@@ -4,7 +4,7 @@
 //! refusing them protects the node's network from the authors of workflows, not from the operator.
 //! The operator may name any address and any proxy, except the metadata service of a cloud.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_node_base::net::retry_after;
@@ -14,7 +14,7 @@ use reqwest::{
 };
 
 use super::{
-    CloudEvent,
+    CloudEvent, Outside,
     cloud_event::STRUCTURED,
     emit::ANSWER_MAX,
     outgoing::{Call, Outgoing},
@@ -49,13 +49,12 @@ impl NotTaken {
     }
 }
 
-impl Default for OperatorClient {
-    fn default() -> Self {
-        Self(Outgoing::of_operator())
-    }
-}
-
 impl OperatorClient {
+    /// Creates a client. Only a simulation has an `outside`.
+    pub fn new(outside: Option<Arc<dyn Outside>>) -> Self {
+        Self(Outgoing::of_operator().answered_by(outside))
+    }
+
     /// Posts a body. Returns the body of the response.
     ///
     /// # Errors
@@ -114,7 +113,7 @@ mod tests {
     }
 
     async fn post(url: &str) -> Result<(), NotTaken> {
-        OperatorClient::default().post_event(&url.parse().unwrap(), &event()).await
+        OperatorClient::new(None).post_event(&url.parse().unwrap(), &event()).await
     }
 
     #[tokio::test]

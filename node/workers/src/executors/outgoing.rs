@@ -6,7 +6,7 @@
 //! - An answer is read and unpacked only up to a limit.
 //! - An error says whether the server may have received the request.
 
-use std::{error::Error as StdError, sync::Arc, time::Duration};
+use std::{error::Error as StdError, io::ErrorKind, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use quorus_node_base::{
@@ -18,14 +18,15 @@ use quorus_node_base::{
     },
 };
 use reqwest::{
-    Client, ClientBuilder, Method, Response, Url,
+    Client, ClientBuilder, Method, Request, Response, Url,
     dns::{Addrs, Name, Resolve, Resolving},
     header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, LOCATION},
     redirect::Policy,
 };
 use tokio::time::Instant;
+use tonic::codegen::http;
 
-use super::{attempt::Fault, redirect};
+use super::{Outside, attempt::Fault, redirect};
 
 /// Time limit for opening a connection.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
@@ -42,6 +43,8 @@ pub(super) struct Outgoing {
     public: GuardedClient,
     /// Also calls the private addresses that the node's settings allow.
     private: GuardedClient,
+    /// Answers all requests in a simulation.
+    pub(super) outside: Option<Arc<dyn Outside>>,
 }
 
 /// HTTP client that connects only to allowed addresses.
@@ -148,19 +151,25 @@ impl Outgoing {
     pub(super) fn new(allowed_addresses: AllowedAddresses) -> Self {
         // Without proxies: a proxy would resolve names by itself, and could connect to any address.
         let client = |allowed_addresses| GuardedClient::new(allowed_addresses, http_client::builder().no_proxy());
-        Self { public: client(AllowedAddresses::default()), private: client(allowed_addresses) }
+        Self { public: client(AllowedAddresses::default()), private: client(allowed_addresses), outside: None }
     }
 
     /// Creates the client for addresses that the node's operator configures. It uses the proxies
     /// that the environment names.
     pub(super) fn of_operator() -> Self {
         let client = GuardedClient::new(AllowedAddresses::everywhere(), http_client::builder());
-        Self { public: client.clone(), private: client }
+        Self { public: client.clone(), private: client, outside: None }
+    }
+
+    /// With `outside`, requests go there and not to the network.
+    pub(super) fn answered_by(self, outside: Option<Arc<dyn Outside>>) -> Self {
+        Self { outside, ..self }
     }
 
     /// Makes a call, and follows its redirects.
     pub(super) async fn send(&self, call: Call) -> Result<Answer, CallError> {
-        if call.private { self.private.send(call).await } else { self.public.send(call).await }
+        let client = if call.private { &self.private } else { &self.public };
+        client.send(call, self.outside.as_deref()).await
     }
 }
 
@@ -182,7 +191,7 @@ impl GuardedClient {
         Self { allowed_addresses, client }
     }
 
-    async fn send(&self, call: Call) -> Result<Answer, CallError> {
+    async fn send(&self, call: Call, outside: Option<&dyn Outside>) -> Result<Answer, CallError> {
         let client = self.client.as_ref().map_err(|why| CallError::Unable(why.clone()))?;
         let deadline = call.timeout.map(|timeout| Instant::now() + timeout);
         let mut history = RedirectHistory::default();
@@ -196,7 +205,10 @@ impl GuardedClient {
             check(&self.allowed_addresses, request.url()).map_err(|refused| history.address_refused(&refused))?;
             *request.timeout_mut() = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             let sent = if call.follows_redirects { request.try_clone() } else { None };
-            let response = client.execute(request).await.map_err(|error| history.explain(error, &host))?;
+            let response = match outside {
+                None => client.execute(request).await.map_err(|error| history.explain(error, &host))?,
+                Some(outside) => Box::pin(exchange(outside, request, history)).await?,
+            };
             let status = response.status().as_u16();
             let next = sent.and_then(|sent| {
                 let is_done = status == 303 && !sent.method().is_safe();
@@ -218,6 +230,21 @@ impl GuardedClient {
             history = RedirectHistory { redirects: history.redirects + 1, of_result: history.of_result || is_done };
             request = next;
         }
+    }
+}
+
+/// Sends a request to the services of a simulation.
+async fn exchange(outside: &dyn Outside, request: Request, history: RedirectHistory) -> Result<Response, CallError> {
+    let (host, within) = (host(request.url()), request.timeout().copied().unwrap_or(Duration::MAX));
+    let request = http::Request::<reqwest::Body>::try_from(request).map_err(|error| history.explain(error, &host))?;
+    let request = request.map(|body| Bytes::copy_from_slice(body.as_bytes().unwrap_or_default()));
+    match tokio::time::timeout(within, outside.exchange(request)).await {
+        Ok(Ok(response)) => Ok(response.into()),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused && history.redirects == 0 => {
+            Err(CallError::NotConnected { host, why: error.to_string() })
+        }
+        Ok(Err(error)) => Err(CallError::Broken { host, why: error.to_string() }),
+        Err(_) => Err(CallError::TimedOut { host }),
     }
 }
 

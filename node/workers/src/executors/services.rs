@@ -6,6 +6,7 @@ use quorus_node_base::net::addresses::AllowedAddresses;
 use quorus_secrets::Secrets;
 
 use super::{
+    Outside,
     attempt::{Attempt, Ending, Fault},
     emit::{self, Signals},
     gate, http,
@@ -22,8 +23,13 @@ pub struct Services {
 
 impl Services {
     /// Creates the services. Steps may call public addresses and `allowed_addresses`.
-    pub fn new(allowed_addresses: AllowedAddresses, secrets: Secrets, signals: Arc<dyn Signals>) -> Self {
-        Self { outgoing: Outgoing::new(allowed_addresses), secrets, tokens: Default::default(), signals }
+    pub fn new(
+        allowed_addresses: AllowedAddresses,
+        secrets: Secrets,
+        signals: Arc<dyn Signals>,
+        outside: Option<Arc<dyn Outside>>,
+    ) -> Self {
+        Self { outgoing: Outgoing::new(allowed_addresses).answered_by(outside), secrets, tokens: Default::default(), signals }
     }
 
     /// Executes an attempt with the executor for its task type.
