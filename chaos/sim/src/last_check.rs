@@ -1,0 +1,109 @@
+//! Ends each seed with the [last check](quorus_workload::services) of all services on each living node.
+//!
+//! To make a node the leader, the disks of all others are almost full for a moment. Unlike a drain, that chooses the node, and
+//! works while a minority is broken.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use parking_lot::Mutex;
+use quorus_check::record::{ServiceCheck, Services};
+use quorus_node_base::disk_space::DiskSpace;
+use quorus_node_state::system::SYSTEM_GROUP;
+use quorus_raft::NodeId;
+use quorus_workload::services::{Favour, LastCheck};
+
+use crate::{
+    features::secure,
+    harvest,
+    load::site::SimulatedSite,
+    scene::Scene,
+    seed::run_until,
+    story::Story,
+    world::{World, service},
+};
+
+const HOST: &str = "last-check";
+/// The check gives up by itself long before this.
+const ENDS_WITHIN: Duration = Duration::from_secs(3600);
+/// With so many percent free, a node hands its leaderships to one with more room.
+const LOW: u64 = 8;
+const AMPLE: u64 = 90;
+
+/// What the host of the check shares with the world.
+struct Shared {
+    scene: Arc<Scene>,
+    story: Story,
+    machines: Vec<u64>,
+    spaces: BTreeMap<NodeId, DiskSpace>,
+    voters: Mutex<BTreeSet<NodeId>>,
+    results: Mutex<Option<Vec<ServiceCheck>>>,
+}
+
+impl Favour for Shared {
+    fn favour(&self, favoured: Option<NodeId>) {
+        if let Some(node) = favoured {
+            self.story.note(format_args!("last check: node {node} is to lead"));
+        }
+        for (node, space) in &self.spaces {
+            space.simulate(if favoured.is_none_or(|favoured| favoured == *node) { AMPLE } else { LOW });
+        }
+    }
+
+    fn votes(&self, node: NodeId) -> bool {
+        self.voters.lock().contains(&node)
+    }
+}
+
+/// Checks the living nodes. Returns the results together with the ledger of the service.
+pub(crate) fn run(world: &mut World) -> anyhow::Result<Services> {
+    world.story.note("last check: begins");
+    let shared = Arc::new(Shared {
+        scene: world.scene.clone(),
+        story: world.story.clone(),
+        machines: world.living().map(|machine| machine.number).collect(),
+        spaces: world.living().filter_map(|machine| Some((machine.node()?, machine.space.clone()))).collect(),
+        voters: Mutex::new(voters(world)?),
+        results: Mutex::default(),
+    });
+    let given = shared.clone();
+    world.host(HOST, move || check(given.clone()));
+    run_until(world, ENDS_WITHIN, |world| {
+        *shared.voters.lock() = voters(world)?;
+        Ok(shared.results.lock().is_some())
+    })?;
+    shared.favour(None);
+    world.story.note("last check: ends");
+    let last_check = shared.results.lock().take().context("the last check does not end")?;
+    Ok(Services { requests: service::requests(), last_check, ..Services::default() })
+}
+
+async fn check(shared: Arc<Shared>) -> turmoil::Result {
+    let check = LastCheck {
+        site: &SimulatedSite::of(shared.scene.clone(), shared.machines.iter().copied())?,
+        key: secure::credentials().map(|credentials| credentials.clients.as_str()),
+        receiver: &format!("{}/sure", service::URL),
+        has_received: &has_received,
+        favour: Some(&*shared),
+    };
+    let results = check.run().await;
+    *shared.results.lock() = Some(results);
+    std::future::pending().await
+}
+
+/// A mark is in the body of a step's request, or is the id of the run in a notice.
+fn has_received(mark: &str) -> bool {
+    service::has_accepted(|request| request.body["mark"] == mark || request.body["data"]["facts"]["run"] == mark)
+}
+
+/// The replicas of group 0 have the numbers of their nodes.
+fn voters(world: &World) -> anyhow::Result<BTreeSet<NodeId>> {
+    let Some(disk) = harvest::furthest(world, SYSTEM_GROUP)? else { return Ok(BTreeSet::new()) };
+    let state = quorus_raft::applied_state(&*disk.view(), SYSTEM_GROUP)?;
+    let membership = harvest::membership(&state.map(|state| state.derived).unwrap_or_default())?;
+    Ok(membership.configs.iter().flat_map(|voters| voters.replicas.iter().copied()).collect())
+}

@@ -1,0 +1,235 @@
+//! The last check of a test: all services must work on each living node, without a restart. I27 judges its results.
+//!
+//! Each node answers the API and executes an `http` step. Then the nodes lead in turn, and the services of leaders are tried. A
+//! service counts for a node only if that led in one term from before the try until after it.
+//!
+//! Invariant: workers and leaders are first tried as the faults have left them. A drain or a new term could revive a dead service.
+//!
+//! `probes` tries the single services, and `calls` reaches the API.
+
+mod calls;
+mod probes;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::AtomicU64,
+};
+
+use anyhow::{Context as _, ensure};
+use futures::future::{join, join_all};
+use quorus_check::record::{Checked, ServiceCheck};
+use quorus_sdk::v1::{GetClusterStatusResponse as Status, NodeChange, NodeState, ShardStatus};
+
+use self::{calls::insist, probes::Probes};
+use crate::site::Site;
+
+/// The first format with triggers that poll or follow runs.
+const FORMAT_MIN: u32 = 5;
+/// How often a node is made the leader, if it does not stay that until its services were tried.
+const TURNS: usize = 3;
+
+/// The last check of a cluster whose load has ended.
+pub struct LastCheck<'a> {
+    /// The living nodes.
+    pub site: &'a dyn Site,
+    /// The key of an administrator, if the cluster is secure.
+    pub key: Option<&'a str>,
+    /// The URL of a server that accepts each POST. The nodes must be allowed to call it.
+    pub receiver: &'a str,
+    /// True if the body of a POST to the receiver has contained this text.
+    pub has_received: &'a (dyn Fn(&str) -> bool + Sync),
+    /// Without it, drains move the leaderships. They can't choose the next leader, and are refused while a node is down.
+    pub favour: Option<&'a dyn Favour>,
+}
+
+/// A way to choose the leaders.
+pub trait Favour: Sync {
+    /// Makes leaderships go to this node, and stay there. Meanwhile, other leaders may refuse starts. `None` ends that.
+    fn favour(&self, node: Option<u64>);
+    /// True if the node votes in group 0, which the API does not tell.
+    fn votes(&self, node: u64) -> bool;
+}
+
+/// What a node leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Shard,
+    GroupZero,
+}
+
+impl Role {
+    fn services(self) -> &'static [&'static str] {
+        match self {
+            Self::Shard => &["notifier", "trigger"],
+            Self::GroupZero => &["schedule", "poll", "limit"],
+        }
+    }
+
+    /// The shards of this role of which a node has a replica.
+    fn shards(self, status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
+        status.shards.iter().filter(move |shard| (shard.shard == 0) == (self == Self::GroupZero) && shard.replica_nodes.contains(&node))
+    }
+
+    fn led(self, status: &Status, node: u64) -> Option<&ShardStatus> {
+        self.shards(status, node).find(|shard| shard.leader_node == node)
+    }
+}
+
+impl LastCheck<'_> {
+    /// Tries the services until one fails. If none does, it leaves no definition, open run or drain behind.
+    pub async fn run(&self) -> Vec<ServiceCheck> {
+        let probes = Probes { check: self, marks: AtomicU64::new(0) };
+        let mut round = Round { check: self, probes, open: BTreeSet::new(), drained: None, results: Vec::new() };
+        if let Err(error) = Box::pin(round.run()).await {
+            round.results.push(result(0, "api", Err(error)));
+        }
+        round.results
+    }
+}
+
+fn result(node: u64, service: &str, tried: anyhow::Result<()>) -> ServiceCheck {
+    let outcome = tried.map_or_else(|error| Checked::Fails(format!("{error:#}")), |()| Checked::Works);
+    ServiceCheck { node, service: service.to_owned(), outcome }
+}
+
+/// The progress of a check.
+struct Round<'a> {
+    check: &'a LastCheck<'a>,
+    probes: Probes<'a>,
+    /// The roles in which nodes are still to be tried.
+    open: BTreeSet<(u64, Role)>,
+    drained: Option<u64>,
+    results: Vec<ServiceCheck>,
+}
+
+impl Round<'_> {
+    async fn run(&mut self) -> anyhow::Result<()> {
+        let check = self.check;
+        let mut places = BTreeMap::new();
+        for (place, status) in
+            join_all((0..check.site.nodes()).map(|place| insist(move || check.status(place)))).await.into_iter().enumerate()
+        {
+            places.insert(status.with_context(|| format!("endpoint {} has no status", place + 1))?.answered_by, place);
+        }
+        let status = check.until(|status| !status.shards.is_empty()).await?;
+        let is_new = status.format.as_ref().is_some_and(|format| format.active >= FORMAT_MIN);
+        let is_active = |id: &u64| status.nodes.iter().any(|node| node.node_id == *id && node.state() == NodeState::Active);
+        let active: BTreeSet<u64> = places.keys().copied().filter(is_active).collect();
+        for (node, role) in places.keys().flat_map(|node| [(*node, Role::Shard), (*node, Role::GroupZero)]) {
+            self.open.insert((node, role));
+            if !active.contains(&node) {
+                self.close(node, role, &Checked::NotActive);
+            } else if !is_new {
+                self.close(node, role, &Checked::OldFormat);
+            }
+        }
+
+        self.probes.prepare(is_new).await?;
+        let starts = join_all(places.values().map(|place| self.probes.start_at(*place)));
+        let (starts, workers) = join(starts, self.probes.workers(&active)).await;
+        self.results.extend(places.keys().zip(starts).map(|(node, tried)| result(*node, "api", tried)));
+        self.results.extend(workers.into_iter().map(|(node, tried)| result(node, "http", tried)));
+        self.try_leaders().await?;
+        for node in active {
+            self.let_lead(node).await?;
+        }
+        if self.has_failed() {
+            return Ok(());
+        }
+        let outcome = check.favour.map_or(Checked::NotChosen, |_| Checked::Fails("the node does not stay the leader".to_owned()));
+        for (node, role) in self.open.clone() {
+            self.close(node, role, &outcome);
+        }
+        self.probes.clean_up(is_new).await
+    }
+
+    fn has_failed(&self) -> bool {
+        self.results.iter().any(|result| matches!(result.outcome, Checked::Fails(_)))
+    }
+
+    fn close(&mut self, node: u64, role: Role, outcome: &Checked) {
+        self.open.remove(&(node, role));
+        self.results.extend(role.services().iter().map(|name| ServiceCheck {
+            node,
+            service: (*name).to_owned(),
+            outcome: outcome.clone(),
+        }));
+    }
+
+    /// Makes a node the leader in its open roles, and tries them.
+    async fn let_lead(&mut self, node: u64) -> anyhow::Result<()> {
+        for _ in 0..TURNS {
+            let roles: Vec<Role> = self.open.iter().filter(|(of, _)| *of == node).map(|(_, role)| *role).collect();
+            let Some(last) = roles.last().copied().filter(|_| !self.has_failed()) else { break };
+            match self.check.favour {
+                Some(favour) => self.favour(favour, node, &roles).await,
+                None => self.drain_for(node, last).await?,
+            }
+            self.try_leaders().await?;
+        }
+        Ok(())
+    }
+
+    async fn favour(&mut self, favour: &dyn Favour, node: u64, roles: &[Role]) {
+        favour.favour(Some(node));
+        for role in roles.iter().copied() {
+            let votes = |status: &Status| role.shards(status, node).next().is_some() && (role == Role::Shard || favour.votes(node));
+            match self.check.until(|status| role.led(status, node).is_some() || !votes(status)).await {
+                Ok(status) if role.led(&status, node).is_some() => {}
+                Ok(_) => self.close(node, role, &Checked::NoVote),
+                Err(error) => self.close(node, role, &Checked::Fails(format!("the node does not become the leader: {error:#}"))),
+            }
+        }
+    }
+
+    /// Drains the leader, and then its successor. That still takes the first one for drained, so it chooses a third node.
+    async fn drain_for(&mut self, node: u64, role: Role) -> anyhow::Result<()> {
+        for _ in 0..2 {
+            let status = self.check.until(|_| true).await?;
+            let wanted = role.shards(&status, node).next().filter(|_| role.led(&status, node).is_none());
+            let Some(leader) = wanted.map(|shard| shard.leader_node) else { break };
+            self.release().await?;
+            if !self.check.change_node(leader, NodeChange::Drain).await? {
+                break;
+            }
+            self.drained = Some(leader);
+            let has_left = |status: &Status| status.shards.iter().all(|shard| shard.leader_node != leader);
+            self.check.until(has_left).await.with_context(|| format!("draining node {leader}"))?;
+        }
+        Ok(())
+    }
+
+    async fn release(&mut self) -> anyhow::Result<()> {
+        if let Some(favour) = self.check.favour {
+            favour.favour(None);
+        }
+        if let Some(node) = self.drained.take() {
+            ensure!(self.check.change_node(node, NodeChange::Undrain).await?, "node {node} stays drained");
+        }
+        Ok(())
+    }
+
+    /// Tries the present leaders in their open roles. Group 0 keeps its leader without help, and its runs start in any shard.
+    async fn try_leaders(&mut self) -> anyhow::Result<()> {
+        self.try_role(Role::Shard).await?;
+        self.release().await?;
+        self.try_role(Role::GroupZero).await
+    }
+
+    async fn try_role(&mut self, role: Role) -> anyhow::Result<()> {
+        let before = self.check.until(|_| true).await?;
+        let count = before.shards.last().map_or(1, |shard| shard.shard);
+        let led: Vec<_> = self.open.iter().filter(|(_, open)| *open == role).filter_map(|(node, _)| role.led(&before, *node)).collect();
+        let tried = join_all(led.iter().map(|shard| self.probes.leader(shard.shard, count))).await;
+        let after = self.check.until(|_| true).await?;
+        for (shard, tried) in led.into_iter().zip(tried) {
+            let node = shard.leader_node;
+            let has_stayed = after.shards.iter().any(|now| (now.shard, now.leader_node, now.term) == (shard.shard, node, shard.term));
+            if has_stayed || tried.iter().any(Result::is_err) {
+                self.open.remove(&(node, role));
+                self.results.extend(role.services().iter().zip(tried).map(|(service, tried)| result(node, service, tried)));
+            }
+        }
+        Ok(())
+    }
+}
