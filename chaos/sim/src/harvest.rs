@@ -34,7 +34,7 @@ pub(super) struct ReplicaState {
 }
 
 /// Term and index of the last applied entry; None if the disk has no complete state of the shard.
-fn applied(disk: &Arc<dyn Disk>, shard: u32) -> anyhow::Result<Option<(u64, u64)>> {
+pub(super) fn applied(disk: &Arc<dyn Disk>, shard: u32) -> anyhow::Result<Option<(u64, u64)>> {
     let view = disk.view();
     let Some(group) = stored_group(&*view, shard)? else { return Ok(None) };
     match applied_state(&*view, group) {
@@ -117,12 +117,14 @@ fn number(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 /// The number of unfinished runs, counted on the replica of each shard with the highest applied
-/// index. A run that needs attention does not count, since nobody repairs runs in the simulation.
+/// index. A run that needs attention does not count: I6 judges whether it may stay so.
 pub(super) fn open_runs(world: &World) -> anyhow::Result<u64> {
     let mut open = 0;
     for shard in 1..=world.scene.shards {
         if let Some(disk) = furthest(world, shard)? {
-            open += open_on(disk, shard, &RunFilter::all(NAMESPACE))?;
+            for namespace in ShardStore::new(disk.clone(), shard).namespaces()? {
+                open += open_on(disk.clone(), shard, &RunFilter::all(&namespace))?;
+            }
         }
     }
     Ok(open)

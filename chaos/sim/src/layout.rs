@@ -4,33 +4,18 @@
 
 use quorus_chaos_base::random::Rng;
 
-use super::{
-    features::{self, Feature},
-    scene::Scene,
-};
+use super::{features::Feature, scene::Scene};
 
 /// The number of replicas of each group.
 pub(super) const REPLICATION: u32 = 3;
 /// The default number of shards. It takes longer to simulate, so few seeds have it.
 const DEFAULT_SHARDS: u64 = 64;
-/// The seeds of planted bugs and of tests that [`features::RECORDED`] lacks.
-const RECORDED: [u64; 8] = [1, 2, 3, 4, 7, 10, 21, 28];
-
-/// True if the seed is recorded with a group for each shard.
-fn is_recorded(seed: u64) -> bool {
-    RECORDED.contains(&seed) || features::RECORDED.contains(&seed)
-}
-
-/// True if the groups of a seed are to be split, provided that nodes join.
-pub(super) fn wants_splits(seed: u64) -> bool {
-    !is_recorded(seed) && Rng::for_purpose(seed, "growth").percent(70)
-}
 
 /// Draws the numbers of shards and of groups. The scene has a group for each shard so far, and one to three of them.
 pub(super) fn draw(scene: &Scene) -> (u32, u32) {
     let mut dice = Rng::for_purpose(scene.seed, "layout");
     // The first format has no groups with several shards. Nor have clusters that were made with it, however they grow.
-    let is_old = is_recorded(scene.seed) || scene.formats_hidden_for.is_some() || scene.members.is_some();
+    let is_old = scene.formats_hidden_for.is_some() || scene.members.is_some();
     let has_all_data = scene.nodes == u64::from(REPLICATION);
     let (shards, groups) = match dice.between(1, 100) {
         1..=5 if scene.features.has(Feature::Splits) => (DEFAULT_SHARDS, if has_all_data { 1 } else { scene.nodes }),
@@ -62,13 +47,5 @@ mod tests {
         let kinds: BTreeSet<_> = (1..=40).map(layout).map(|(shards, groups)| (groups > 1, shards > groups)).collect();
         assert_eq!(kinds.len(), 4, "{kinds:?}");
         assert!((1..=200).any(|seed| layout(seed) == (64, 1)));
-    }
-
-    #[test]
-    fn the_seeds_of_regressions_have_a_group_for_each_shard() {
-        for seed in include_str!("regressions.txt").lines().filter_map(|line| line.split(' ').next()?.parse::<u64>().ok()) {
-            let (shards, groups) = layout(seed);
-            assert!(shards == groups && shards <= 3, "seed {seed}");
-        }
     }
 }

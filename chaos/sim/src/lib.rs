@@ -9,6 +9,7 @@
 //! - `scene` and `plan`: the configuration and the faults that a seed draws before the run begins.
 //!   `layout`: the shards and groups.
 //! - `world`: the simulated hosts, and their faults. `load`: the clients and workers. `features`: what only some seeds have.
+//!   `activities`: the loads of features. `watch`: compares the replicas during the run.
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs.
 //! - [`mutants`]: shows that the checks catch bugs that are planted on purpose.
 //! - `story`: the recorded operations, ledgers and faults, and the log. `harvest`: reads the
@@ -23,7 +24,9 @@ pub mod command;
 pub mod mutants;
 pub mod quiet;
 
+mod activities;
 mod features;
+mod gate;
 mod harvest;
 mod layout;
 mod load;
@@ -34,6 +37,7 @@ mod seed;
 mod seen;
 mod shrink;
 mod story;
+mod watch;
 mod world;
 
 pub use world::traffic::Traffic;

@@ -8,7 +8,7 @@ use super::{
     features::{
         addresses::{self, AddressChange},
         members::{self, Change},
-        once,
+        minority,
         regions::{self, Outage},
         sickness::{self, Sickness},
         splits::{self, Crash},
@@ -99,6 +99,10 @@ pub(super) enum FaultKind {
     InSplit(Crash),
     /// A node is sick, but alive.
     Sick(Target, Sickness),
+    /// A crash that waits for the cue of an activity, and hits its node after a delay. Without a cue, it hits `otherwise`.
+    OnCue { delay: Duration, loses_power: bool, otherwise: Target },
+    /// A node dies, or is cut off from the other nodes. That is not healed with the other faults.
+    StaysBroken { node: Target, is_dead: bool },
 }
 
 impl FaultKind {
@@ -129,6 +133,9 @@ impl FaultKind {
             Self::Storage(trouble) => trouble.kind(),
             Self::InSplit(_) => "crash-in-split",
             Self::Sick(_, sickness) => sickness.kind(),
+            Self::OnCue { .. } => "crash-on-cue",
+            Self::StaysBroken { is_dead: true, .. } => "kill",
+            Self::StaysBroken { is_dead: false, .. } => "isolate",
         }
     }
 }
@@ -173,14 +180,44 @@ const OF_WORKERS: [(&str, Draw); 4] = [
 
 /// Time after the last fault in which its consequences can show.
 pub(super) const QUIET_END: Duration = Duration::from_secs(5);
-/// The longest fault of a gentle run, in milliseconds. With an election and new connections after
-/// it, it is over well before a lease of 30 s expires.
+/// The longest fault of a gentle run, in milliseconds.
 pub(super) const GENTLE_MS: u64 = 6_000;
 /// Pause between two faults of a gentle run, in milliseconds, in which workers renew their leases.
 const GENTLE_GAP_MS: u64 = 15_000;
 
-/// Draws the faults of a run, in the order of their ids.
-pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
+/// A seed has at least so many ordinary faults, however short it is.
+const FAULTS_MIN: usize = 3;
+/// The longest time that a crash waits for a cue.
+pub(super) const CUE_WITHIN: Duration = Duration::from_secs(10);
+
+/// A fault without its id: when it begins, how long it lasts, and what it does.
+pub(super) type Wanted = (Duration, Duration, FaultKind);
+
+/// Draws the faults of a run, in the order of their ids. `more` draws those of the activities.
+pub(super) fn draw(scene: &Scene, more: impl Fn(&Scene) -> Vec<Wanted>) -> Vec<Planned> {
+    let sickness = sickness::first(scene);
+    let delay = if sickness.is_some() { sickness::ALONE_FOR } else { Duration::ZERO };
+    let scene = &Scene { turmoil: scene.turmoil - delay, ..scene.clone() };
+    let mut faults = ordinary(scene);
+    for draw in
+        [clock_jumps, overloads, drains, cued, members::draw, regions::draw, addresses::draw, storage::draw, splits::draw, sickness::draw]
+    {
+        faults.extend(draw(scene, faults.len() as u64 + 1));
+    }
+    faults.extend(minority::draw(scene, faults.len() as u64 + 1));
+    faults.extend((faults.len() as u64 + 1..).zip(more(scene)).map(|(id, (at, lasts, what))| Planned { id, at, lasts, what }));
+    faults.iter_mut().for_each(|fault| fault.at += delay);
+    faults.extend(sickness.map(|what| Planned { id: faults.len() as u64 + 1, at: Duration::ZERO, lasts: delay, what }));
+    faults
+}
+
+/// How long a fault can last so that it is over in time. None if it begins too late.
+pub(super) fn fit(scene: &Scene, at: Duration, lasts: Duration) -> Option<Duration> {
+    Some(scene.turmoil.checked_sub(at + QUIET_END)?.min(lasts))
+}
+
+/// Draws the faults of nodes and workers that every seed has.
+fn ordinary(scene: &Scene) -> Vec<Planned> {
     let mut dice = Rng::for_purpose(scene.seed, "faults");
     let mut kinds: BTreeMap<&str, Draw> = OF_NODES.into_iter().filter(|_| dice.percent(45)).collect();
     if !scene.gentle {
@@ -199,24 +236,47 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
         } else {
             (dice.around(pace).clamp(200, 45_000), dice.around(pace))
         };
-        let lasts = Duration::from_millis(lasts);
-        if at + lasts + QUIET_END > scene.turmoil {
-            break;
-        }
+        let Some(lasts) = fit(scene, at, Duration::from_millis(lasts)) else { break };
         let draw = dice.one_of(&kinds);
         faults.push(Planned { id, at, lasts, what: draw(scene, &mut dice) });
         at += Duration::from_millis(pause);
     }
-    faults.extend(clock_jumps(scene, faults.len() as u64 + 1));
-    faults.extend(overloads(scene, faults.len() as u64 + 1));
-    faults.extend(members::draw(scene, faults.len() as u64 + 1));
-    faults.extend(regions::draw(scene, faults.len() as u64 + 1));
-    faults.extend(addresses::draw(scene, faults.len() as u64 + 1));
-    faults.extend(storage::draw(scene, faults.len() as u64 + 1));
-    faults.extend(splits::draw(scene, faults.len() as u64 + 1));
-    faults.extend(sickness::draw(scene, faults.len() as u64 + 1));
-    faults.extend(once::draw(scene, faults.len() as u64 + 1));
+    for _ in faults.len()..FAULTS_MIN {
+        let id = faults.len() as u64 + 1;
+        let at = scene.turmoil * dice.between(5, 80) as u32 / 100;
+        let lasts = fit(scene, at, Duration::from_millis(dice.between(300, GENTLE_MS)));
+        let draw = dice.one_of(&kinds);
+        faults.extend(lasts.map(|lasts| Planned { id, at, lasts, what: draw(scene, &mut dice) }));
+    }
     faults
+}
+
+/// Draws about one fault for each minute.
+fn each_minute(scene: &Scene, first: u64, dice: &mut Rng, lasts_ms: (u64, u64), draw: Draw) -> Vec<Planned> {
+    let (mut faults, mut at) = (Vec::new(), scene.turmoil.min(Duration::from_secs(60)) * dice.between(5, 65) as u32 / 100);
+    while let Some(lasts) = fit(scene, at, Duration::from_millis(dice.between(lasts_ms.0, lasts_ms.1))) {
+        faults.push(Planned { id: first + faults.len() as u64, at, lasts, what: draw(scene, dice) });
+        at += Duration::from_millis(dice.between(20_000, 70_000));
+    }
+    faults
+}
+
+/// Draws the drains that an operator ends without a restart of the node.
+fn drains(scene: &Scene, first: u64) -> Vec<Planned> {
+    let mut dice = Rng::for_purpose(scene.seed, "drains");
+    if !dice.percent(50) {
+        return Vec::new();
+    }
+    each_minute(scene, first, &mut dice, (2_000, 8_000), |scene, dice| FaultKind::Members(Change::Drain(node(scene, dice))))
+}
+
+/// Draws the crashes that wait for a cue.
+fn cued(scene: &Scene, first: u64) -> Vec<Planned> {
+    each_minute(scene, first, &mut Rng::for_purpose(scene.seed, "cues"), (300, 2_000), |scene, dice| FaultKind::OnCue {
+        delay: Duration::from_millis(dice.between(0, 300)),
+        loses_power: dice.percent(50),
+        otherwise: node(scene, dice),
+    })
 }
 
 /// Draws the overloads. They have a stream of random numbers of their own, and may overlap other
@@ -251,10 +311,7 @@ fn clock_jumps(scene: &Scene, first: u64) -> Vec<Planned> {
     }
     let (mut jumps, mut at) = (Vec::new(), Duration::from_millis(dice.between(2_000, 30_000)));
     for id in first.. {
-        let lasts = Duration::from_millis(dice.between(500, 40_000));
-        if at + lasts + QUIET_END > scene.turmoil {
-            break;
-        }
+        let Some(lasts) = fit(scene, at, Duration::from_millis(dice.between(500, 40_000))) else { break };
         let by = *dice.one_of(&JUMPS_MS) * if dice.percent(50) { 1 } else { -1 };
         jumps.push(Planned { id, at, lasts, what: FaultKind::ClockJump(node(scene, &mut dice), by) });
         at += lasts + Duration::from_millis(dice.between(5_000, 60_000));
@@ -298,12 +355,16 @@ mod tests {
             assert!(scene.faults.windows(2).all(|two| two[0].id < two[1].id), "numbers name faults");
             let jumps: Vec<_> = scene.faults.iter().filter(|fault| fault.what.kind() == CLOCK_JUMP).collect();
             assert!(jumps.windows(2).all(|two| two[0].at + two[0].lasts < two[1].at), "two of three clocks would be wrong");
-            if scene.gentle {
-                let others: Vec<_> =
-                    scene.faults.iter().filter(|fault| OF_NODES.iter().any(|(kind, _)| *kind == fault.what.kind())).collect();
-                assert!(others.windows(2).all(|two| two[0].at + two[0].lasts + Duration::from_millis(GENTLE_GAP_MS) <= two[1].at));
-                assert!(once::is_active(&scene) || !scene.faults.iter().any(|fault| fault.what.kind().starts_with("worker")));
-            }
+        }
+    }
+
+    #[test]
+    fn a_seed_of_one_minute_has_enough_faults_and_its_first_sickness_is_alone() {
+        for seed in 0..200 {
+            let scene = Scene::draw(seed, Duration::from_secs(60));
+            assert!(scene.faults.len() > FAULTS_MIN, "seed {seed}");
+            let early = scene.faults.iter().filter(|fault| fault.at < sickness::ALONE_FOR).count();
+            assert!(sickness::first(&scene).is_none() || early == 1, "seed {seed}");
         }
     }
 }

@@ -5,10 +5,10 @@ use anyhow::Context as _;
 
 use super::command::Args;
 
-/// One seed per line: the seed, the simulated minutes, and a text for people. `#` begins a comment.
+/// One seed per line: the seed, the simulated minutes, the features or `-`, and a text for people. `#` begins a comment.
 const LIST: &str = include_str!("regressions.txt");
 
-/// The arguments for each listed seed. Everything but seed and minutes is taken from `args`.
+/// The arguments for each listed seed. Everything else is taken from `args`.
 ///
 /// # Errors
 ///
@@ -19,7 +19,9 @@ pub(super) fn wanted(args: &Args) -> anyhow::Result<Vec<Args>> {
         .map(|line| {
             let mut words = line.split_ascii_whitespace();
             let (seed, minutes) = words.next().zip(words.next()).with_context(|| format!("a seed without minutes: `{line}`"))?;
-            Ok(args.of_seed(seed.parse()?, minutes.parse()?))
+            let features = words.next().with_context(|| format!("a seed without features: `{line}`"))?;
+            let features = features.trim_start_matches('-').parse().map_err(anyhow::Error::msg)?;
+            Ok(args.of_seed(seed.parse()?, minutes.parse()?).with(features))
         })
         .collect()
 }

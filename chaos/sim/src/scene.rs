@@ -11,16 +11,17 @@ use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Durat
 
 use quorus_chaos_base::random::Rng;
 use quorus_node_base::config::{Config, Raft};
+use quorus_raft::{Options, WriterMode};
 
 use super::{
+    activities,
     features::{
-        Feature, Features, admin, backup, erasures, formats,
+        Feature, Features, admin, backup, formats,
         members::Members,
-        operator,
         regions::{self, Regions},
     },
     layout,
-    load::{crowd, random, reader},
+    load::crowd,
     plan::{self, Planned},
     world::net,
 };
@@ -64,13 +65,10 @@ pub(super) struct Scene {
     pub(super) latency_max: Duration,
     /// Offset of each node's clock from simulated time, in milliseconds.
     pub(super) offsets: BTreeMap<u64, i64>,
-    /// True if faults occur one at a time, hit only nodes, and are shorter than a lease. Then no
-    /// step may be executed twice. Changes of the members and the faults of features come on top of that.
+    /// True if the ordinary faults are short, and hit only nodes. The faults of features come on top of that.
     pub(super) gentle: bool,
     /// The planned faults.
     pub(super) faults: Vec<Planned>,
-    /// True if a host drives random workflows.
-    pub(super) driven: bool,
     /// How long after the first faults the nodes hide which formats of stored data they read. None
     /// if they never do.
     pub(super) formats_hidden_for: Option<Duration>,
@@ -122,8 +120,7 @@ impl Scene {
             offsets: BTreeMap::new(),
             gentle,
             faults: Vec::new(),
-            driven: false,
-            formats_hidden_for: formats::hidden_for(seed, turmoil),
+            formats_hidden_for: None,
         };
         scene.offsets = (1..=nodes).map(|node| (node, dice.between(0, 2 * OFFSET_MAX_MS as u64) as i64 - OFFSET_MAX_MS)).collect();
         if scene.features.has(Feature::Splits) && dice.percent(70) {
@@ -133,25 +130,12 @@ impl Scene {
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
-        if [
-            Feature::Secure,
-            Feature::Splits,
-            Feature::Triggers,
-            Feature::Functions,
-            Feature::Once,
-            Feature::Stops,
-            Feature::Doubts,
-            Feature::Pruning,
-        ]
-        .into_iter()
-        .any(|feature| scene.features.has(feature))
-        {
-            // The first format has no certificates, splits, templates or journals.
-            scene.formats_hidden_for = None;
-        }
+        // A task of three leases must fit into a short seed.
+        scene.lease = scene.lease.min(Duration::from_secs((turmoil.as_secs() / 6).max(10)));
+        scene.formats_hidden_for = formats::hidden_for(&scene);
         (scene.shards, scene.groups) = layout::draw(&scene);
         scene.regions = Regions::draw(&scene);
-        scene.faults = plan::draw(&scene);
+        scene.faults = plan::draw(&scene, |_| Vec::new());
         scene
     }
 
@@ -182,7 +166,7 @@ impl Scene {
         1..=self.nodes + self.members.as_ref().map_or(0, |members| members.spares)
     }
 
-    /// True if replicas can move to other nodes. Then an operator has a host.
+    /// True if replicas can move to other nodes.
     pub(super) fn moves_replicas(&self) -> bool {
         self.members.is_some() || self.regions.is_some()
     }
@@ -194,7 +178,9 @@ impl Scene {
 
     /// The configuration of a node that makes the cluster together with others.
     pub(super) fn config(&self, node: u64) -> Config {
-        let Config { mut limits, mut finalize_after, mut repair_after, .. } = Config::alone(node, PathBuf::new());
+        let Config { mut limits, mut finalize_after, mut repair_after, builtin_concurrency, cancel_grace, .. } =
+            Config::alone(node, PathBuf::new());
+        let mut dice = Rng::for_purpose(self.seed, "settings");
         if let Some(members) = &self.members {
             repair_after = members.repair_after;
         }
@@ -208,7 +194,9 @@ impl Scene {
             limits,
             finalize_after,
             repair_after,
-            scrub_every: if erasures::is_active(self) { erasures::EVERY } else { Duration::ZERO },
+            scrub_every: Duration::ZERO,
+            builtin_concurrency: *dice.one_of(&[4, builtin_concurrency]),
+            cancel_grace: *dice.one_of(&[Duration::from_secs(3), cancel_grace]),
             advertise: net::address(node),
             peers: (1..=self.nodes).map(|node| (node, net::address(node))).collect(),
             labels: self.region_of(&net::host(node)).map(|region| (regions::LABEL.to_owned(), region)).into_iter().collect(),
@@ -223,6 +211,24 @@ impl Scene {
             allow_unverified_approvals: true,
             // A simulated node stores nothing in files.
             ..Config::alone(node, PathBuf::new())
+        }
+    }
+
+    /// The settings of replication. Each size is often so small that the load reaches it.
+    pub(super) fn replication(&self) -> Options {
+        let (mut dice, usual) = (Rng::for_purpose(self.seed, "sizes"), Options::default());
+        let may_purge = self.keep_logs < KEEPS_ALL_LOGS && !self.features.has(Feature::Backup);
+        Options {
+            snapshot_every: self.snapshot_every,
+            keep_logs: self.keep_logs,
+            early_purge_bytes_min: 1,
+            writer: WriterMode::Task { sync_max: self.sync_max },
+            log_bytes_max: if dice.percent(50) && may_purge { 32 << 10 } else { usual.log_bytes_max },
+            append_entries_max: *dice.one_of(&[16, usual.append_entries_max]),
+            append_bytes_max: *dice.one_of(&[16 << 10, usual.append_bytes_max]),
+            log_cache_bytes: *dice.one_of(&[1 << 10, 16 << 10, usual.log_cache_bytes]),
+            snapshots_at_once: *dice.one_of(&[1, usual.snapshots_at_once]),
+            ..usual
         }
     }
 
@@ -246,17 +252,10 @@ impl Scene {
     pub(super) fn hosts(&self) -> Vec<String> {
         let workers = (1..=self.workers).map(worker);
         let clients = (1..=self.clients).map(client);
-        let driver = self.driven.then(|| random::HOST.to_owned());
         let backup = self.features.has(Feature::Backup).then_some(backup::HOST);
         let admin = self.features.has(Feature::Secure).then_some(admin::HOST);
-        let others = [reader::HOST, crowd::HOST].into_iter().chain(backup).chain(admin).map(str::to_owned);
-        let operator = self.moves_replicas().then(|| operator::HOST.to_owned());
-        self.machines().map(net::host).chain(workers).chain(clients).chain(driver).chain(others).chain(operator).collect()
-    }
-
-    /// Number of hosts that report when they have finished their load.
-    pub(super) fn asking(&self) -> u64 {
-        self.clients + u64::from(self.driven)
+        let others = [activities::HOST].into_iter().chain(backup).chain(admin).map(str::to_owned);
+        self.machines().map(net::host).chain(workers).chain(clients).chain(others).collect()
     }
 
     /// If nothing happens for this long after healing, the runs that are still open are stuck:

@@ -1,32 +1,27 @@
 //! Runs one seed: the cluster starts, load and faults follow, the faults are healed, all runs end,
 //! and the evidence is judged.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use quorus_check::{
     self, Verdict, invariants,
     record::{Evidence, FaultPhase, evidence::Setup, folder::Folder},
 };
-use quorus_raft::disk::Disk;
+use quorus_sdk::v1::EventType;
 use serde::{Deserialize, Serialize};
 
-use super::features::sets;
 use super::{
-    features::{
-        Feature, Features, admin, formats::HiddenFormats, functions, once, restore::Restores, secure, settled, sickness, splits, triggers,
-    },
-    harvest::{self, ReplicaState},
+    activities::Activities,
+    features::{Feature, Features, admin, formats::HiddenFormats, restore::Restores, secure, settled, splits},
+    gate, harvest, last_check,
     load::{crowd, random::Random, work},
+    plan,
     scene::{CLOCK_BOUND_MS, Scene},
     seen,
     story::Story,
-    world::{World, chance, nemesis::Nemesis},
+    watch::{self, Watch},
+    world::{World, chance, ends, nemesis::Nemesis, removals},
 };
 
 /// The parameters of a seed's run.
@@ -73,18 +68,26 @@ pub(super) struct Outcome {
     pub(super) seconds: u64,
     /// Kinds of steps and paths that the runs went through, counted by name.
     pub(super) seen: BTreeMap<String, u64>,
+    /// The facts that each invariant has checked and excused.
+    pub(super) judged: gate::Tally,
+    /// How often each kind of step, of event and of call has met a fault.
+    pub(super) met: BTreeMap<String, u64>,
+    /// The names of its features.
+    pub(super) features: Vec<String>,
     /// First digits of the log's SHA-256.
     pub(super) digest: String,
 }
 
-/// How often the replicas are compared during the run.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long the cluster may take to elect a leader for every shard.
+/// How often [`run_until`] looks at its condition.
+const LOOK_EVERY: Duration = Duration::from_millis(330);
+/// How long the cluster may take to elect a leader for every shard, and to accept all definitions.
 const UP_WITHIN: Duration = Duration::from_secs(60);
 /// Limit for the time from healing until all runs have ended.
-const HEALS_WITHIN: Duration = Duration::from_secs(3600);
+const HEALS_WITHIN: Duration = Duration::from_secs(600);
+/// How long the cluster may take to find other leaders when a node breaks after the faults.
+const ADAPTS_WITHIN: Duration = Duration::from_secs(8);
 /// How long the cluster may take until every replica is where it belongs, when all runs have ended.
-const PLACED_WITHIN: Duration = Duration::from_secs(600);
+const PLACED_WITHIN: Duration = Duration::from_secs(300);
 /// How long the replicas may take to reach the same state when all runs have ended.
 const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 
@@ -98,6 +101,7 @@ pub(super) fn run(mut wanted: SeedOptions) -> anyhow::Result<Outcome> {
     // The nodes of a secure cluster have files.
     let folder = tempfile::tempdir().context("making a folder for the nodes")?;
     std::env::set_current_dir(&folder).context("changing to the folder for the nodes")?;
+    ends::watch_panics();
     let thread = std::thread::Builder::new().name("simulation".to_owned()).stack_size(16 << 20);
     let simulate = move || {
         chance::own_thread(wanted.seed);
@@ -108,10 +112,12 @@ pub(super) fn run(mut wanted: SeedOptions) -> anyhow::Result<Outcome> {
 }
 
 fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
+    let _calls = gate::watch_calls();
     let story = Story::default();
     let mut scene = Scene::with(wanted.seed, wanted.turmoil, wanted.features.clone());
     let random = Random::draw(&scene, &story)?.map(Arc::new);
-    scene.driven = random.is_some();
+    let activities = Activities::of(&scene, &story);
+    scene.faults = plan::draw(&scene, |scene| activities.iter().flat_map(|activity| activity.faults(scene)).collect());
     let scene = Arc::new(scene);
     let mut described = describe(&scene);
     if let Some(random) = &random {
@@ -124,126 +130,167 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     for fault in &scene.faults {
         story.note(format_args!("planned: {fault}"));
     }
-    let mut hidden = HiddenFormats::begin(scene.formats_hidden_for.is_some())?;
     secure::begin(&scene)?;
-    let mut world = World::new(scene.clone(), random.clone(), story.clone(), wanted.lying_disks);
+    let mut world = World::new(scene.clone(), random.clone(), activities, story.clone(), wanted.lying_disks);
     let mut outcome = Outcome { seed: wanted.seed, scene: described, ..Outcome::default() };
     outcome.planned = scene.faults.iter().map(|fault| fault.id).collect();
+    outcome.features = scene.features.names().into_iter().map(str::to_owned).collect();
+    let folder = wanted.results.as_ref().map(|results| Folder::create(results.join(format!("seed-{}", wanted.seed)))).transpose()?;
 
-    if !run_until(&mut world, UP_WITHIN, |world| Ok(world.leaders().len() == world.scene.shards as usize && admin::is_ready()))? {
-        outcome.violations.push("ended: a cluster without faults did not come up".to_owned());
+    let played = play(&mut world, random.as_deref(), wanted.only.as_deref(), &mut outcome);
+    let judged = played.and_then(|evidence| judge(&mut world, &evidence, folder.as_ref(), &mut outcome));
+    // The process ends now, and hosts can't be dropped after a panic.
+    std::mem::forget(world);
+    outcome.violations.extend(story.look(|told| told.found.clone()));
+    outcome.digest = story.digest();
+    if let Some(log) = folder.map(|folder| folder.file("events.log")) {
+        story.look(|told| std::fs::write(&log, &told.log)).with_context(|| format!("writing {}", log.display()))?;
     }
-    let mut watch = Watch::default();
-    let mut nemesis = Nemesis::new(&world, wanted.only.as_deref());
-    let turmoil_begins = world.elapsed();
-    while world.elapsed() < turmoil_begins + scene.turmoil {
-        nemesis.look(&mut world)?;
-        if scene.formats_hidden_for.is_some_and(|hidden_for| world.elapsed() >= turmoil_begins + hidden_for) {
-            hidden.end(&world)?;
+    if let Err(error) = judged {
+        // The simulation can't go on after a panic, so there is no evidence for the checker.
+        outcome.violations.push(format!("I28: a task {}", ends::panic_of_product().ok_or(error)?.how));
+    }
+    Ok(outcome)
+}
+
+/// Runs the cluster from its start to the export of its replicas.
+fn play(world: &mut World, random: Option<&Random>, only: Option<&[u64]>, outcome: &mut Outcome) -> anyhow::Result<Evidence> {
+    let (scene, story) = (world.scene.clone(), world.story.clone());
+    let mut hidden = HiddenFormats::begin(scene.formats_hidden_for.is_some())?;
+    demand(world, UP_WITHIN, |world| {
+        let mut waiting = story.look(|told| told.unprepared.clone());
+        waiting.extend((world.leaders().len() < scene.shards as usize).then(|| "a shard".to_owned()));
+        Ok(waiting.iter().map(|name| format!("ended: {name} is not ready in a cluster without faults")).collect())
+    })?;
+
+    let (mut watch, mut nemesis, began) = (Watch::default(), Nemesis::new(world, only), world.elapsed());
+    story.note("the faults begin");
+    story.change(|told| told.faults_began = Some(began));
+    while world.elapsed() < began + scene.turmoil {
+        nemesis.look(world)?;
+        if scene.formats_hidden_for.is_some_and(|hidden_for| world.elapsed() >= began + hidden_for) {
+            hidden.end(world)?;
         }
         world.step()?;
-        watch.look(&world, &mut outcome)?;
+        watch.look(world)?;
     }
-    nemesis.heal(&mut world);
+    nemesis.heal(world);
     let healed = world.elapsed();
     story.note("healing begins");
-    let (mut known, mut since) = (0, healed);
-    run_until(&mut world, HEALS_WITHIN, |world| {
-        watch.look(world, &mut outcome)?;
-        let length = world.story.look(|told| told.log.len());
-        if length != known {
-            (known, since) = (length, world.elapsed());
-        }
-        let done = world.story.look(|told| told.clients_done) >= world.scene.asking() && all_ended(world)?;
-        if done {
-            world.story.note("everything has ended");
-        }
-        Ok(done || world.elapsed() > since + world.scene.stands_still_after())
-    })?;
-    let settles = scene.moves_replicas() || scene.features.has(Feature::Addresses);
-    if settles && !run_until(&mut world, PLACED_WITHIN, |world| Ok(settled::unfinished(world)?.is_empty()))? {
-        outcome.violations.extend(settled::unfinished(&world)?.into_iter().map(|what| format!("members: {what}")));
-    }
-    if scene.features.has(Feature::Secure) {
-        run_until(&mut world, PLACED_WITHIN, |world| Ok(admin::unfinished(world)?.is_empty()))?;
-        outcome.violations.extend(admin::unfinished(&world)?.into_iter().map(|what| format!("secure: {what}")));
-    }
-    run_until(&mut world, SETTLES_WITHIN, agree)?;
-    if !settles {
-        outcome.violations.extend(splits::unfinished(&world)?.into_iter().map(|what| format!("owned: {what}")));
-    }
-    story.note("the end");
-    outcome.violations.extend(story.look(|told| told.found.clone()));
+    story.change(|told| told.is_healed = true);
 
-    let evidence = evidence(&world, random.as_deref(), healed)?;
-    let mut judged = quorus_check::judge(&evidence);
-    outcome.seen = seen::count(&evidence, &judged.coverage);
+    let has_ended = finish_runs(world, &mut watch)?;
+    if world.broken.is_none() {
+        settle(world)?;
+        if nemesis.break_minority(world)? {
+            run_until(world, ADAPTS_WITHIN, |_| Ok(false))?;
+        }
+    }
+    let services = last_check::run(world)?;
+    // The node could free stuck runs, and the evidence would not show them.
+    if world.broken.is_some() && has_ended {
+        nemesis.heal_minority(world);
+        settle(world)?;
+    }
+    run_until(world, SETTLES_WITHIN, |world| Ok(watch::have_caught_up(world)? && splits::unfinished(world)?.is_empty()))?;
+    story.note("the end");
+
     outcome.seen.extend(scene.features.seen());
-    outcome.seen.extend(nemesis.splits.seen(&world)?);
-    if let Some(activated) = hidden.activated(&world)? {
-        outcome.seen.insert("formats.activated".to_owned(), u64::from(activated));
-    }
-    if let Some(moved) = settled::moved(&world)? {
-        outcome.seen.insert("replicas.moved".to_owned(), moved);
-    }
+    outcome.seen.extend(nemesis.splits.seen(world)?);
+    outcome.seen.extend(hidden.activated(world)?.map(|activated| ("formats.activated".to_owned(), u64::from(activated))));
+    outcome.seen.extend(settled::moved(world)?.map(|moved| ("replicas.moved".to_owned(), moved)));
     if scene.features.has(Feature::Secure) {
-        outcome.seen.extend(admin::seen(&world)?);
+        outcome.seen.extend(admin::seen(world)?);
     }
-    if once::has_doubts(&scene) {
-        judged.add(once::judge_doubts(&evidence, &mut outcome.seen));
+    let mut evidence = evidence(world, random, healed)?;
+    evidence.stored = removals::evidence(world)?;
+    evidence.services = services;
+    world.activities.iter().try_for_each(|activity| activity.add_to(world, &mut evidence))?;
+    Ok(evidence)
+}
+
+/// Waits until all loads and runs have ended. Returns false if they don't, which is a violation.
+fn finish_runs(world: &mut World, watch: &mut Watch) -> anyhow::Result<bool> {
+    let (mut known, mut since, mut left) = (0, world.elapsed(), Vec::new());
+    run_until(world, HEALS_WITHIN, |world| {
+        watch.look(world)?;
+        let now_left = unfinished(world)?;
+        let lines = world.story.look(|told| told.ledger.len());
+        if lines != known || now_left != left {
+            (known, left, since) = (lines, now_left, world.elapsed());
+        }
+        Ok(left.is_empty() || world.elapsed() > since + world.scene.stands_still_after())
+    })?;
+    if left.is_empty() {
+        world.story.note("everything has ended");
     }
-    if once::is_active(&scene) {
-        judged.add(once::judge(&evidence, &mut outcome.seen));
+    left.iter().for_each(|what| world.story.find(what.clone()));
+    Ok(left.is_empty())
+}
+
+fn unfinished(world: &World) -> anyhow::Result<Vec<String>> {
+    let mut left: Vec<String> = world.story.look(|told| told.loads.iter().map(|load| format!("ended: {load} can't finish")).collect());
+    left.extend((!world.orders.are_done()).then(|| "ended: the operator can't finish".to_owned()));
+    if !left.is_empty() {
+        return Ok(left);
     }
-    if scene.features.has(Feature::Policies) {
-        let (result, denials) = invariants::i20_denied_steps::judge(&evidence);
-        judged.add(result);
-        outcome.seen.insert("policies.denials".to_owned(), denials);
+    match harvest::open_runs(world)? {
+        0 => world.activities.unfinished(world),
+        open => Ok(vec![format!("ended: {open} runs don't end")]),
     }
-    if scene.features.has(Feature::Backup) {
-        let restores = Restores::run(&mut world, &evidence)?;
-        judged.add(invariants::i19_backups::judge(&evidence, &restores.clusters, &restores.failures));
+}
+
+/// Waits until members, replicas and certificates are as they should be.
+fn settle(world: &mut World) -> anyhow::Result<()> {
+    let named = |name: &str, all: Vec<String>| all.into_iter().map(|what| format!("{name}: {what}")).collect();
+    if world.scene.moves_replicas() || world.scene.features.has(Feature::Addresses) {
+        demand(world, PLACED_WITHIN, |world| Ok(named("members", settled::unfinished(world)?)))?;
+    } else {
+        demand(world, SETTLES_WITHIN, |world| Ok(named("owned", splits::unfinished(world)?)))?;
+    }
+    if world.scene.features.has(Feature::Secure) {
+        demand(world, PLACED_WITHIN, |world| Ok(named("secure", admin::unfinished(world)?)))?;
+    }
+    Ok(())
+}
+
+/// Runs the simulation until nothing is missing. What is still missing after this time is a violation.
+fn demand(world: &mut World, within: Duration, missing: impl Fn(&World) -> anyhow::Result<Vec<String>>) -> anyhow::Result<()> {
+    if !run_until(world, within, |world| Ok(missing(world)?.is_empty()))? {
+        missing(world)?.into_iter().for_each(|what| world.story.find(what));
+    }
+    Ok(())
+}
+
+/// Judges the evidence, and then the backup, whose restore ends the cluster.
+fn judge(world: &mut World, evidence: &Evidence, folder: Option<&Folder>, outcome: &mut Outcome) -> anyhow::Result<()> {
+    let mut judged = quorus_check::judge(evidence);
+    world.activities.iter().flat_map(|activity| activity.judge(evidence)).for_each(|result| judged.add(result));
+    outcome.seen.extend(seen::count(evidence, &judged.coverage));
+    if world.scene.features.has(Feature::Policies) {
+        let ends = evidence.histories().into_values().flat_map(|run| &run.events).filter(|event| event.r#type() == EventType::StepEnded);
+        let denials = ends.filter(|end| end.failure.as_ref().is_some_and(|failure| failure.r#type == "QuorusPolicyDenied"));
+        outcome.seen.insert("policies.denials".to_owned(), denials.count() as u64);
+    }
+    outcome.met = gate::met(evidence);
+    if world.scene.features.has(Feature::Backup) && world.broken.is_none() {
+        let restores = Restores::run(world, evidence)?;
+        judged.add(invariants::i19_backups::judge(evidence, &restores.clusters, &restores.failures));
         outcome.seen.extend(restores.seen());
     }
-    if scene.features.has(Feature::Sets)
-        && let Some(commits) = sets::watch_commits(&mut world)?
-    {
-        outcome
-            .seen
-            .extend([("sets.commits".to_owned(), commits.acknowledged), ("sets.leaders_killed".to_owned(), commits.leaders_killed)]);
-        judged.add(invariants::i22_whole_commits::judge(&commits));
-    }
-    if scene.features.has(Feature::Triggers) {
-        outcome
-            .violations
-            .extend(triggers::watch_events(&mut world, &mut outcome.seen)?.into_iter().map(|what| format!("triggers: {what}")));
-    }
-    if scene.features.has(Feature::Functions) {
-        let violations = functions::watch_functions(&mut world, &mut outcome.seen)?;
-        outcome.violations.extend(violations.into_iter().map(|what| format!("functions: {what}")));
-    }
-    if scene.features.has(Feature::Sick) {
-        let rounds = sickness::watch_progress(&mut world)?;
-        outcome.seen.insert("sick.runs_judged".to_owned(), rounds.iter().map(|round| round.runs as u64).sum());
-        if !rounds.is_empty() {
-            judged.add(invariants::i21_progress::judge(&rounds));
-        }
-    }
-    outcome.seen.extend(story.look(|told| told.counts.clone()));
+    outcome.seen.extend(world.story.look(|told| told.counts.clone()));
     for invariant in judged.invariants.iter().filter(|invariant| invariant.verdict == Verdict::Violated) {
         let first = invariant.violations.first().map(|violation| violation.summary.as_str()).unwrap_or_default();
         outcome.violations.push(format!("{}: {} ({} in all), for example: {first}", invariant.id, invariant.title, invariant.violated));
     }
     outcome.unknown.extend(judged.reasons.iter().cloned());
-    summarise(&mut outcome, &evidence, &world);
-    if let Some(results) = &wanted.results {
-        let folder = Folder::create(results.join(format!("seed-{}", wanted.seed)))?;
-        folder.write(&evidence)?;
+    outcome.judged = gate::Tally::of(&judged);
+    summarise(outcome, evidence, world);
+    if let Some(folder) = folder {
+        folder.write(evidence)?;
         folder.write_json("results.json", &judged)?;
-        let log = folder.file("events.log");
-        world.story.look(|told| std::fs::write(&log, &told.log)).with_context(|| format!("writing {}", log.display()))?;
     }
-    Ok(outcome)
+    Ok(())
 }
 
 fn describe(scene: &Scene) -> String {
@@ -264,16 +311,15 @@ fn describe(scene: &Scene) -> String {
         scene.snapshot_every,
         scene.sync_max,
         scene.latency_max,
-        if scene.gentle && !once::is_active(scene) { ", short faults of nodes alone" } else { "" }
+        if scene.gentle { ", short ordinary faults" } else { "" }
     )
 }
 
-/// Runs the simulation until `done` is true or the time is over. Calls `done` once per simulated
-/// second. Returns whether it became true.
+/// Runs the simulation until `done` is true or the time is over. Returns whether it became true.
 pub(super) fn run_until(world: &mut World, within: Duration, mut done: impl FnMut(&World) -> anyhow::Result<bool>) -> anyhow::Result<bool> {
     let end = world.elapsed() + within;
     while world.elapsed() < end {
-        let next = world.elapsed() + Duration::from_secs(1);
+        let next = world.elapsed() + LOOK_EVERY;
         while world.elapsed() < next {
             world.step()?;
         }
@@ -282,58 +328,6 @@ pub(super) fn run_until(world: &mut World, within: Duration, mut done: impl FnMu
         }
     }
     Ok(false)
-}
-
-/// True if no run is unfinished, on the replica of each shard with the highest applied index.
-fn all_ended(world: &World) -> anyhow::Result<bool> {
-    Ok(harvest::open_runs(world)? == 0)
-}
-
-/// True if all replicas of each shard have applied the same entries and have the same state.
-fn agree(world: &World) -> anyhow::Result<bool> {
-    for shard in 0..=world.scene.shards {
-        let mut standings = Vec::new();
-        for machine in world.inhabited() {
-            standings.extend(harvest::standing(&(machine.disk() as Arc<dyn Disk>), shard)?);
-        }
-        if standings.windows(2).any(|two| two[0] != two[1]) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Checks during the run that replicas with the same applied index have the same state, and that each shard on a disk has one replica.
-#[derive(Default)]
-struct Watch {
-    next: Duration,
-    seen: BTreeMap<(u32, u64), ReplicaState>,
-    /// Node and shard of replicas already reported as different, so that each is reported only
-    /// once.
-    told: BTreeSet<(u64, u32)>,
-    /// What was reported about the owners of shards.
-    told_owners: BTreeSet<String>,
-}
-
-impl Watch {
-    fn look(&mut self, world: &World, outcome: &mut Outcome) -> anyhow::Result<()> {
-        if world.elapsed() < self.next {
-            return Ok(());
-        }
-        self.next = world.elapsed() + LOOK_EVERY;
-        for (node, machine) in &world.machines {
-            let wrong = splits::wrong_owners(world, machine)?.into_iter().filter(|wrong| self.told_owners.insert(wrong.clone()));
-            outcome.violations.extend(wrong.map(|wrong| format!("owned: {wrong}")));
-            for shard in 0..=world.scene.shards {
-                let Some(standing) = harvest::standing(&(machine.disk() as Arc<dyn Disk>), shard)? else { continue };
-                let known = self.seen.entry((shard, standing.index)).or_insert_with(|| standing.clone());
-                if *known != standing && self.told.insert((*node, shard)) {
-                    outcome.violations.push(format!("agreed: node {node} has another state of shard {shard} at index {}", standing.index));
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
 fn evidence(world: &World, random: Option<&Random>, healed: Duration) -> anyhow::Result<Evidence> {
@@ -349,13 +343,16 @@ fn evidence(world: &World, random: Option<&Random>, healed: Duration) -> anyhow:
         healed_us: us(healed),
         exported_us: us(world.elapsed()),
         wall_at_zero_ms: chance::WALL_AT_ZERO_S.cast_signed() * 1000,
-        release_build: false,
-        expects: BTreeMap::new(),
+        hosts: world.hosts_of_nodes.clone(),
+        effect_each_ms: work::SLICE_MS,
+        ..Setup::default()
     };
-    let shapes = work::shapes().into_iter().chain([crowd::shape()]).collect();
-    let mut evidence = Evidence { setup, shapes, replicas: harvest::replicas(world)?, ..Evidence::default() };
+    let of_activities = world.activities.iter().flat_map(|activity| activity.shapes()).map(|shape| (shape.workflow.clone(), shape));
+    let shapes = work::shapes().into_iter().chain([crowd::shape()]).chain(of_activities).collect();
+    let mut evidence = Evidence { setup, shapes, replicas: harvest::replicas(world)?, ends: world.ends(), ..Evidence::default() };
     world.story.look(|told| {
         (evidence.operations, evidence.ledger, evidence.faults) = (told.operations.clone(), told.ledger.clone(), told.faults.clone());
+        evidence.probes.clone_from(&told.probes);
     });
     if let Some(random) = random {
         random.add_to(&mut evidence);
@@ -385,5 +382,4 @@ fn summarise(outcome: &mut Outcome, evidence: &Evidence, world: &World) {
     if outcome.operations[0] < 5 || outcome.attempts < 5 {
         outcome.unknown.push("almost nothing was done".to_owned());
     }
-    outcome.digest = world.story.digest();
 }

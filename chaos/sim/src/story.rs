@@ -1,15 +1,25 @@
 //! Records what happens in a simulated run: the evidence for the verdict, and a log for people and
 //! for comparing two runs.
 
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    sync::Arc,
+    time::Duration,
+};
 
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
-use quorus_check::record::{Ending, Fault, Operation};
+use quorus_check::record::{Ending, Fault, FaultPhase, Operation, Probe};
 use quorus_sdk::{LedgerEntry, v1};
 use sha2::{Digest as _, Sha256};
 
-use super::world::chance;
+use super::{plan::Target, world::chance};
+
+/// How often a host looks whether something has happened on another one.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The faults of the plan have lower ids than those of [`Story::incident`].
+const INCIDENTS_FROM: u64 = 1_000_000;
 
 /// The record of a run. All clones share it.
 #[derive(Clone, Default)]
@@ -30,14 +40,53 @@ pub(super) struct StoryContent {
     pub(super) found: Vec<String>,
     /// Nodes that ended since the last [`Story::take_ended`], each with the reason.
     ended: BTreeMap<u64, String>,
-    /// Number of hosts that have finished their load.
-    pub(super) clients_done: u64,
+    /// The loads that have not ended.
+    pub(super) loads: BTreeSet<String>,
+    /// The loads for which the faults still wait.
+    pub(super) unprepared: BTreeSet<String>,
+    /// When the faults began.
+    pub(super) faults_began: Option<Duration>,
+    /// True once the faults are healed.
+    pub(super) is_healed: bool,
+    /// True once the newest format of stored data is active.
+    pub(super) has_newest_format: bool,
+    /// The shards of each Raft group, as the cluster has recorded them lately.
+    pub(super) groups: Vec<Vec<u32>>,
+    /// Whether the shards have answered.
+    pub(super) probes: Vec<Probe>,
+    cue: Option<Target>,
     /// What features have counted for `seen:`.
     pub(super) counts: BTreeMap<String, u64>,
     /// The starts that the permanent clients have sent.
     pub(super) starts: Vec<v1::StartRunRequest>,
     /// The first idempotency key of each task of their workflows, by the uid of the run and the step.
     pub(super) keys: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Work of clients that a seed waits for.
+pub(super) struct Load {
+    story: Story,
+    name: String,
+}
+
+impl Load {
+    /// Lets the faults begin.
+    pub(super) fn set_prepared(&self) {
+        self.story.0.lock().unprepared.remove(&self.name);
+    }
+
+    /// Lets the faults begin, and waits until they do.
+    pub(super) async fn begin(&self) {
+        self.set_prepared();
+        self.story.until(|told| told.faults_began.is_some()).await;
+    }
+
+    /// Lets the seed end.
+    pub(super) fn end(self) {
+        self.set_prepared();
+        self.story.note(format_args!("{} has nothing more to do", self.name));
+        self.story.0.lock().loads.remove(&self.name);
+    }
 }
 
 /// Simulated time since the beginning.
@@ -114,9 +163,48 @@ impl Story {
         std::mem::take(&mut self.0.lock().ended)
     }
 
-    /// Records that a host has finished its load.
-    pub(super) fn client_done(&self) {
-        self.0.lock().clients_done += 1;
+    /// Announces a load. The faults wait for its [`Load::begin`], and the end of the seed for its [`Load::end`].
+    pub(super) fn load(&self, name: &str) -> Load {
+        let mut told = self.0.lock();
+        told.loads.insert(name.to_owned());
+        told.unprepared.insert(name.to_owned());
+        Load { story: self.clone(), name: name.to_owned() }
+    }
+
+    /// Waits until something is true of the record.
+    pub(super) async fn until(&self, holds: impl Fn(&StoryContent) -> bool) {
+        while !self.look(&holds) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the first fault has begun.
+    pub(super) async fn until_fault(&self) {
+        self.until(|told| !told.faults.is_empty()).await;
+    }
+
+    /// Records a fault of a moment that has no line of its own in the plan.
+    pub(super) fn incident(&self, kind: &str, host: &str) {
+        let id = INCIDENTS_FROM + self.look(|told| told.faults.len() as u64);
+        for phase in [FaultPhase::Installed, FaultPhase::Healed] {
+            let (kind, targets) = (kind.to_owned(), vec![host.to_owned()]);
+            self.fault(Fault { id, kind, targets, phase, at_us: now_us(), led_shards: Vec::new(), note: String::new() });
+        }
+    }
+
+    /// Says that now is a good moment for a crash of this node.
+    pub(super) fn cue(&self, target: Target) {
+        self.0.lock().cue = Some(target);
+    }
+
+    /// Takes the latest cue since the last call.
+    pub(super) fn take_cue(&self) -> Option<Target> {
+        self.0.lock().cue.take()
+    }
+
+    /// Changes the record.
+    pub(super) fn change(&self, change: impl FnOnce(&mut StoryContent)) {
+        change(&mut self.0.lock());
     }
 
     /// Adds to a count of `seen:`.

@@ -17,7 +17,7 @@ fn a_seed_gives_the_same_run_to_the_last_byte_and_another_seed_another_one() {
     let folder = tempfile::tempdir().unwrap();
     let run = |seed: &str, name: &str| {
         let results = folder.path().join(name);
-        let told = sim(&["--seed", seed, "--minutes", "0.7", "--results", results.to_str().unwrap()]);
+        let told = sim(&["--seed", seed, "--minutes", "0.5", "--no-shrink", "--results", results.to_str().unwrap()]);
         (told, log(&results, seed.parse().unwrap()))
     };
     let (first, second) = (run("2", "a"), run("2", "b"));
@@ -30,7 +30,7 @@ fn a_seed_gives_the_same_run_to_the_last_byte_and_another_seed_another_one() {
 
 #[test]
 fn seeds_are_told_in_order_and_hold() {
-    let (told, code) = sim(&["--seed", "11", "--seeds", "3", "--minutes", "0.7", "--jobs", "2"]);
+    let (told, code) = sim(&["--seed", "11", "--seeds", "3", "--minutes", "0.7", "--jobs", "2", "--features", "", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
     let seeds: Vec<&str> = told.lines().take(3).map(|line| line.split(':').next().unwrap()).collect();
     assert_eq!(seeds, ["seed 11", "seed 12", "seed 13"], "{told}");
@@ -43,14 +43,14 @@ fn seeds_are_told_in_order_and_hold() {
 
 #[test]
 fn a_new_format_of_stored_data_becomes_active_under_faults() {
-    let (told, code) = sim(&["--seed", "15", "--minutes", "1.5"]);
+    let (told, code) = sim(&["--seed", "29", "--minutes", "0.7", "--features", "", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
     assert!(told.contains("formats.activated 1"), "{told}");
 }
 
 #[test]
 fn nodes_join_leave_and_are_replaced_under_faults() {
-    let (told, code) = sim(&["--seed", "10", "--minutes", "2"]);
+    let (told, code) = sim(&["--seed", "10", "--minutes", "1", "--features", "members,minority", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
     let line = told.lines().find(|line| line.starts_with("seed 10: ")).unwrap();
     let faults = line.split("; faults: ").nth(1).unwrap();
@@ -84,14 +84,14 @@ fn a_secure_cluster_is_backed_up_and_restored_under_faults_and_gives_the_same_lo
 
 #[test]
 fn steps_are_denied_under_faults_and_have_no_attempt() {
-    let (told, code) = sim(&["--seed", "21", "--minutes", "0.6", "--no-shrink"]);
+    let (told, code) = sim(&["--seed", "21", "--minutes", "0.6", "--features", "policies,secure", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
     assert!(told.contains("policies.denials ") && !told.contains("policies.denials 0"), "{told}");
 }
 
 #[test]
 fn a_disk_that_lies_about_its_syncs_is_caught_when_all_power_fails() {
-    let (told, code) = sim(&["--seed", "110", "--minutes", "0.5", "--lying-disks", "--no-shrink"]);
+    let (told, code) = sim(&["--seed", "110", "--minutes", "0.5", "--features", "", "--lying-disks", "--no-shrink"]);
     assert!(told.contains("power-loss-all"), "{told}");
     assert!(told.contains("violated: I1: "), "{told}");
     assert_eq!(code, Some(1), "{told}");

@@ -16,6 +16,19 @@ pub trait Site: Send + Sync + 'static {
     fn channel(&self, node: usize) -> anyhow::Result<Channel>;
     /// Builds a worker with this name that knows all nodes.
     fn worker(&self, name: &str) -> WorkerBuilder;
+    /// The key for calls on [`Site::channel`]; None if the cluster needs none.
+    fn key(&self) -> Option<&str> {
+        None
+    }
+}
+
+/// A request for a plain channel, with a key if one is given.
+pub fn request<T>(message: T, key: Option<&str>) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    if let Some(shown) = key.and_then(|key| format!("Bearer {key}").parse().ok()) {
+        request.metadata_mut().insert("authorization", shown);
+    }
+    request
 }
 
 type Now = Arc<dyn Fn() -> u64 + Send + Sync>;

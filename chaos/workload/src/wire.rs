@@ -141,7 +141,7 @@ impl WireClient {
             Ok(channel) => channel,
             Err(error) => return Attempt::Unknown(Status::unavailable(error.to_string()).into()),
         };
-        let mut request = Request::new(message);
+        let mut request = crate::site::request(message, self.site.key());
         request.set_timeout(self.patience.attempt);
         match tokio::time::timeout(self.patience.attempt, op(channel, request)).await {
             Ok(Ok(response)) => Attempt::Answered(response.into_inner()),
@@ -184,6 +184,15 @@ fn is_passing(error: &ApiError) -> bool {
 
 fn reason(error: &ApiError) -> String {
     if error.reason.is_empty() { format!("{:?}", error.code) } else { error.reason.clone() }
+}
+
+/// True if a request may succeed when it is sent again: it got no answer, or the node was overloaded.
+pub fn is_undecided(ending: &Ending) -> bool {
+    match ending {
+        Ending::Ok(_) => false,
+        Ending::Fail { reason } => reason == "ResourceExhausted" || reason.contains("OVERLOAD"),
+        Ending::Info { .. } => true,
+    }
 }
 
 /// The recorded answer for a run.

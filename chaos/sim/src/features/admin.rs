@@ -37,6 +37,8 @@ pub(crate) const HOST: &str = "admin";
 
 /// The machine to which the administrator brings the key of the root.
 const HOME: u64 = 1;
+/// The queues that workers may serve.
+const QUEUES: &[&str] = &["default", "late"];
 /// How long the keys are valid, in seconds. No clock jumps so far.
 const KEYS_VALID_S: u64 = 30 * 24 * 3_600;
 /// Pause between two join tokens. A clock that jumps may let one expire.
@@ -108,12 +110,12 @@ pub(crate) async fn run(credentials: &'static Credentials, scene: Arc<Scene>, st
     make_keys(credentials, &story).await?;
     let client = |endpoints| Client::new(Options { endpoints, try_timeout: TRY_WITHIN, ..secure::client_options() });
     let (any, home) = (client(scene.endpoints(0))?, client(vec![net::url(HOME)])?);
-    tokio::try_join!(
-        replace_issuers(&home, &scene, &story),
-        revoke(&any, &credentials.retired, &scene, &story),
-        keep_token(&any, &scene),
-        call_without_key(&scene, &story),
-    )?;
+    let during_faults = async {
+        story.until(|told| told.faults_began.is_some()).await;
+        let revoked = revoke(&any, &credentials.retired, &scene, &story);
+        tokio::try_join!(replace_issuers(&home, &scene, &story), revoked, call_without_key(&scene, &story))
+    };
+    tokio::try_join!(keep_token(&any, &scene), during_faults)?;
     std::future::pending().await
 }
 
@@ -121,21 +123,19 @@ pub(crate) async fn run(credentials: &'static Credentials, scene: Arc<Scene>, st
 async fn make_keys(credentials: &Credentials, story: &Story) -> anyhow::Result<()> {
     let credential = Some(create_local_admin(&secure::data_folder(HOME), OffClock::default().now(), LIFE_MAX, HOST)?);
     let client = Client::new(Options { endpoints: vec![net::url(HOME)], credential, ..secure::client_options() })?;
-    let list = |names: &[&str]| -> Vec<String> { names.iter().map(|name| (*name).to_owned()).collect() };
-    let keys = [
-        (&credentials.clients, "client", list(&["owner", "cluster-admin"]), Vec::new()),
-        (&credentials.workers, "worker", Vec::new(), list(&["default", "late"])),
-        (&credentials.retired, "retired", list(&["viewer"]), Vec::new()),
-    ];
-    let expires_at = Some(prost_types::Timestamp { seconds: (chance::WALL_AT_ZERO_S + KEYS_VALID_S).cast_signed(), nanos: 0 });
-    for (secret, owner, roles, queues) in keys {
-        let id = api_key::id(secret).unwrap_or_default().to_owned();
-        let key = Some(v1::AccessKey { id, owner: owner.to_owned(), expires_at, roles, queues, ..v1::AccessKey::default() });
-        let request = v1::CreateKeyRequest { key, hash: api_key::hash(secret).to_vec().into(), principal: None };
-        work::insist(&format!("{HOST}: key of {owner}"), story, || client.create_key(request.clone())).await;
-    }
+    make_key(&client, &credentials.clients, "client", &["owner", "cluster-admin"], &[], story).await;
+    make_key(&client, &credentials.workers, "worker", &[], QUEUES, story).await;
     PROGRESS.lock().has_keys = true;
     Ok(())
+}
+
+async fn make_key(client: &Client, secret: &str, owner: &str, roles: &[&str], queues: &[&str], story: &Story) {
+    let [roles, queues] = [roles, queues].map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+    let expires_at = Some(prost_types::Timestamp { seconds: (chance::WALL_AT_ZERO_S + KEYS_VALID_S).cast_signed(), nanos: 0 });
+    let id = api_key::id(secret).unwrap_or_default().to_owned();
+    let key = Some(v1::AccessKey { id, owner: owner.to_owned(), expires_at, roles, queues, ..v1::AccessKey::default() });
+    let request = v1::CreateKeyRequest { key, hash: api_key::hash(secret).to_vec().into(), principal: None };
+    work::insist(&format!("{HOST}: key of {owner}"), story, || client.create_key(request.clone())).await;
 }
 
 /// Replaces the issuer again and again while faults occur, and at least once.
@@ -161,13 +161,15 @@ async fn replace_issuers(home: &Client, scene: &Scene, story: &Story) -> anyhow:
     }
 }
 
-/// Revokes a key in the middle of the faults. When these are over, each of the first nodes must refuse it.
+/// Makes a key during the faults, and revokes it. When these are over, each of the first nodes must refuse it.
 async fn revoke(client: &Client, key: &str, scene: &Scene, story: &Story) -> anyhow::Result<()> {
-    sleep(scene.turmoil / 2).await;
+    sleep(scene.turmoil / 4).await;
+    make_key(client, key, "retired", &["viewer"], &[], story).await;
+    sleep(scene.turmoil / 4).await;
     let credential = api_key::id(key).unwrap_or_default().to_owned();
     let request = v1::RevokeCredentialRequest { credential, reason: "the simulation asks for it".to_owned(), principal: None };
     work::insist(&format!("{HOST}: revocation"), story, || client.revoke_credential(request.clone())).await;
-    sleep(scene.turmoil / 2).await;
+    story.until(|told| told.is_healed).await;
     for machine in 1..=scene.nodes {
         while is_answered(net::url(machine), Some(key)).await? != Some(false) {
             sleep(CALL_EVERY).await;

@@ -62,11 +62,15 @@ pub(crate) async fn run(scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let keep = (!jumps && Rng::for_purpose(scene.seed, "backup").percent(50)).then_some(COPY_EVERY);
     let request = v1::StartBackupRequest { to: URL.to_owned(), copy_every: Some(COPY_EVERY), keep, principal: None };
     work::insist(&format!("{HOST}: start"), &story, || client.start_backup(request.clone())).await;
+    let (again, told) = (client.clone(), story.clone());
+    tokio::task::spawn_local(async move {
+        told.until_fault().await;
+        work::insist(&format!("{HOST}: repeated start"), &told, || again.start_backup(request.clone())).await;
+    });
     loop {
         tokio::time::sleep(ASK_EVERY).await;
         let Some(until) = client.backup_status().await.ok().and_then(|status| status.restorable_until) else { continue };
         let mark = (until.seconds * 1_000 + i64::from(until.nanos) / 1_000_000).cast_unsigned();
-        // This is not written to the log, because a log that grows is a sign that runs still go on.
         let mut shown = SHOWN.lock();
         if shown.last().is_none_or(|last| last.mark < mark) {
             shown.push(Shown { mark, at_us: story::now_us(), files: storage::snapshot() });

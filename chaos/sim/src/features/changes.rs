@@ -19,7 +19,7 @@ use quorus_sdk::v1::NodeChange;
 use super::{members::Change, operator::Order, settled};
 use crate::{
     harvest,
-    plan::{Planned, Target},
+    plan::{FaultKind, Planned, Target},
     world::{
         KEEPS_ALL, World,
         nemesis::{Begun, lose},
@@ -57,6 +57,12 @@ struct Crashes {
 impl Changes {
     /// Begins a change. `machine_of` finds the machine of a target.
     pub(crate) fn begin(&mut self, world: &mut World, planned: &Planned, change: &Change, machine_of: impl Fn(&Target) -> u64) -> Begun {
+        if world.broken.is_some() {
+            return Begun::Not("a node stays broken, so all others are needed".to_owned());
+        }
+        if !world.story.look(|told| told.has_newest_format) {
+            return Begun::Not("the first format has no changes of nodes".to_owned());
+        }
         match change {
             Change::Join(machine) => {
                 if !world.join(*machine) {
@@ -93,6 +99,11 @@ impl Changes {
         }
     }
 
+    /// True if a drain is still to be ended.
+    pub(crate) fn has_drains(&self) -> bool {
+        !self.drained.is_empty()
+    }
+
     /// Ends a change.
     pub(crate) fn end(&mut self, world: &World, fault: u64) {
         self.crashes.remove(&fault);
@@ -108,7 +119,8 @@ impl Changes {
             return;
         }
         self.next_look = now + LOOK_EVERY;
-        if now >= self.next_copy {
+        let needs_copies = world.scene.faults.iter().any(|fault| matches!(fault.what, FaultKind::Members(Change::OldCopy(_))));
+        if needs_copies && now >= self.next_copy {
             self.next_copy = now + COPY_EVERY;
             let latest = world.inhabited().filter(|machine| !machine.has_old_copy());
             let copies = latest.map(|machine| (machine.number, machine.disk().copy())).collect();
@@ -190,6 +202,7 @@ impl Crashes {
                 world.story.note(format_args!("the leaders of group 0 and of shard {shard}, which moves, die: machines {leaders:?}"));
                 for machine in leaders {
                     if let Begun::Lasting(..) = lose(world, &[machine], KEEPS_ALL) {
+                        world.story.incident("kill", &net::host(machine));
                         net::set_refusing(&net::host(machine), true);
                         world.bring_back_at(&net::host(machine), now + DOWN_FOR);
                     }

@@ -12,18 +12,20 @@ use anyhow::Context as _;
 use quorus_chaos_base::random::Rng;
 use quorus_node_state::{formats::Format, system::SystemStore};
 
-use crate::world::World;
+use super::Feature;
+use crate::{scene::Scene, world::World};
 
 /// The environment variable with the path of the file.
 pub(crate) const VARIABLE: &str = "QUORUS_KEEP_FORMATS_QUIET";
-/// One seed out of so many begins with the first format. The recorded seeds are not among them.
-const EVERY: u64 = 15;
+/// The first format has no certificates, and no node can join. The progress beside a sick node is judged in the first seconds.
+const NOT_WITH: [Feature; 4] = [Feature::Secure, Feature::Members, Feature::Splits, Feature::Sick];
 
 /// How long after the first faults the nodes of a seed hide which formats they read. None if they
 /// never do.
-pub(crate) fn hidden_for(seed: u64, turmoil: Duration) -> Option<Duration> {
-    let percent = Rng::for_purpose(seed, "formats").between(20, 60);
-    seed.is_multiple_of(EVERY).then(|| turmoil.mul_f64(percent as f64 / 100.0))
+pub(crate) fn hidden_for(scene: &Scene) -> Option<Duration> {
+    let mut dice = Rng::for_purpose(scene.seed, "formats");
+    let percent = dice.between(15, 40) as u32;
+    (dice.percent(35) && !NOT_WITH.into_iter().any(|feature| scene.features.has(feature))).then(|| scene.turmoil * percent / 100)
 }
 
 /// The file that makes the nodes of this process hide which formats they read.
@@ -78,8 +80,8 @@ mod tests {
     #[test]
     fn some_seeds_begin_with_the_first_format_and_leave_it_under_faults() {
         let turmoil = Duration::from_secs(100);
-        let hidden: Vec<Duration> = (1..=150).filter_map(|seed| hidden_for(seed, turmoil)).collect();
-        assert_eq!(hidden.len(), 10);
-        assert!(hidden.iter().all(|hidden| (20..=60).contains(&hidden.as_secs())), "{hidden:?}");
+        let hidden: Vec<Duration> = (1..=40).filter_map(|seed| Scene::draw(seed, turmoil).formats_hidden_for).collect();
+        assert!((1..10).contains(&hidden.len()), "{hidden:?}");
+        assert!(hidden.iter().all(|hidden| (15..=40).contains(&hidden.as_secs())), "{hidden:?}");
     }
 }

@@ -14,15 +14,6 @@ use crate::{
     scene::Scene,
 };
 
-/// One seed out of so many changes its members: those that leave [`REST`] when divided by it. Seeds that
-/// begin with the first format of stored data (`formats`) are not among them, since nodes can only join
-/// from format 3 on.
-const EVERY: u64 = 3;
-const REST: u64 = 1;
-/// Seeds that are recorded for other situations, in `regressions.txt`, for planted bugs and in tests.
-/// Their members don't change.
-const RECORDED: [u64; 11] = [1, 4, 7, 13, 64, 115, 124, 190, 325, 853, 877];
-
 /// How the members of a cluster can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Members {
@@ -37,7 +28,7 @@ impl Members {
     pub(crate) fn draw(seed: u64, features: &Features) -> Option<Self> {
         let mut dice = Rng::for_purpose(seed, "spares");
         let (spares, repair_after) = (dice.between(1, 2), Duration::from_secs(dice.between(15, 90)));
-        let changes = features.has(Feature::Splits) || (seed % EVERY == REST && !RECORDED.contains(&seed));
+        let changes = features.has(Feature::Splits) || features.has(Feature::Members);
         changes.then_some(Self { spares, repair_after })
     }
 }
@@ -64,8 +55,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// The name that the catalogue of faults uses. I5 takes a name with `wipe` for a short outage, but
-    /// with an empty disk a shard lacks a replica for longer.
+    /// The name that the catalogue of faults uses.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Join(_) => "join",
@@ -111,10 +101,7 @@ pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
                 draw(scene, &mut dice)
             }
         };
-        let lasts = lasts(scene, &change, &mut dice);
-        if at + lasts + plan::QUIET_END > scene.turmoil {
-            break;
-        }
+        let Some(lasts) = plan::fit(scene, at, lasts(&change, &mut dice)) else { break };
         changes.push(Planned { id, at, lasts, what: FaultKind::Members(change) });
         at += Duration::from_millis(dice.between(3_000, 25_000));
     }
@@ -122,14 +109,12 @@ pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
 }
 
 /// How long a change is in force. The cluster may need longer to carry it out.
-fn lasts(scene: &Scene, change: &Change, dice: &mut Rng) -> Duration {
+fn lasts(change: &Change, dice: &mut Rng) -> Duration {
     let (least, most) = match change {
         Change::Join(_) => (1, 1),
         Change::Remove(_) | Change::Replace(_) => (10, 35),
         Change::Drain(_) => (5, 25),
-        // A shard may be without a majority meanwhile. With a fault that is longer than a lease, I5
-        // does not count on a short outage.
-        Change::EmptyDisk(..) | Change::OldCopy(_) => (scene.lease.as_secs() + 1, scene.lease.as_secs() + 5),
+        Change::EmptyDisk(..) | Change::OldCopy(_) => (15, 20),
         Change::CrashInMove(_) => (20, 60),
     };
     Duration::from_secs(dice.between(least, most))
@@ -150,10 +135,10 @@ mod tests {
     }
 
     #[test]
-    fn about_a_third_of_the_seeds_changes_its_members_in_every_way() {
+    fn about_half_of_the_seeds_change_their_members_in_every_way() {
         let scenes: Vec<Scene> = (1..=300).map(|seed| Scene::draw(seed, Duration::from_secs(300))).collect();
         let changing: Vec<&Scene> = scenes.iter().filter(|scene| scene.members.is_some()).collect();
-        assert_eq!(changing.len(), 92);
+        assert!((120..180).contains(&changing.len()), "{}", changing.len());
         assert!(changing.iter().all(|scene| scene.formats_hidden_for.is_none()));
         let planned = scenes.iter().flat_map(|scene| &scene.faults).filter(|fault| matches!(fault.what, FaultKind::Members(_)));
         let kinds: BTreeSet<&str> = planned.map(|fault| fault.what.kind()).collect();

@@ -8,17 +8,11 @@
 //!   of nodes, each with its faults and checks.
 //! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
 //!   `restore` makes new clusters from it, and `keys` repeats lost starts.
-//! - `sickness`: the feature in which nodes are sick but alive, and the check that a healthy majority makes progress.
-//! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
-//! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
-//! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
-//! - `once`: the feature in which tasks of the load have `on_crash: fail`, and their workers die or are cut off. With the feature
-//!   `doubts`, such tasks are stopped in child runs that have a `retry`, and in runs whose steps are then skipped.
-//! - `pruning`: the feature in which sets are pruned across namespaces during the faults.
-//! - `stops`: the feature in which attempts of the load are ended from outside, are slow to stop, and are undone.
-//! - `early-purges`: logs are purged after each flush of the state, as under a heavy load, and by `erasures`.
+//! - `sickness`: the feature in which nodes are sick but alive. `minority`: the one in which a node stays broken.
 //! - `restarts`: the feature in which background tasks end during the faults.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
+//!
+//! The features that add a load are in [`crate::activities`].
 //!
 //! Invariant: a feature draws from streams of random numbers of its own, so a seed without it is not
 //! affected.
@@ -27,29 +21,23 @@ pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod changes;
-pub(crate) mod erasures;
 pub(crate) mod formats;
-pub(crate) mod functions;
 pub(crate) mod keys;
 pub(crate) mod members;
-pub(crate) mod once;
+pub(crate) mod minority;
 pub(crate) mod operator;
-pub(crate) mod pruning;
 pub(crate) mod regions;
 pub(crate) mod restarts;
 pub(crate) mod restore;
 pub(crate) mod secure;
-pub(crate) mod sets;
 pub(crate) mod settled;
 pub(crate) mod sickness;
 pub(crate) mod splits;
-pub(crate) mod stops;
 pub(crate) mod storage;
-pub(crate) mod triggers;
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
-use super::layout;
+use quorus_chaos_base::random::Rng;
 
 /// Something that only some seeds have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,11 +56,11 @@ pub(super) enum Feature {
     Splits,
     /// Disks are slow, hang or are almost full, and links carry one way. A healthy majority must make progress.
     Sick,
-    /// Two clients apply versions of one set of definitions, while they and the leader of group 0 die.
+    /// Clients apply versions of one set of definitions.
     Sets,
-    /// The seed has random workflows with templates and races, and triggers that poll and follow runs while leaders die.
+    /// The seed has random workflows with templates and races, and triggers.
     Triggers,
-    /// Durable functions record steps and wait, while leaders and their worker die.
+    /// Durable functions record steps and wait.
     Functions,
     /// Entries that all replicas have are purged after each flush of the state.
     EarlyPurges,
@@ -86,64 +74,99 @@ pub(super) enum Feature {
     Doubts,
     /// Sets are pruned across namespaces.
     Pruning,
+    /// Nodes join, leave, lose their disks and are replaced.
+    Members,
+    /// One node stays broken when the faults are healed.
+    Minority,
+    /// Runs have `http`, `gate` and `emit` steps.
+    Services,
+    /// Notifiers report on runs.
+    Notifiers,
+    /// Schedules start runs.
+    Schedules,
+    /// Tasks need permits of limits.
+    Limits,
+    /// Runs have concurrency keys.
+    Keys,
+    /// Failed runs are repaired.
+    Repairs,
+    /// Runs move to newer versions of their workflows.
+    Migration,
+    /// Tasks last several leases.
+    LongTasks,
+    /// Runs expire or are purged.
+    Retention,
+    /// Inputs and outputs are large.
+    LargeValues,
+    /// Runs have values to search for.
+    Search,
+    /// An operator makes the changing calls that no other feature has.
+    Operations,
+    /// Workers send outcomes late or repeatedly.
+    Misbehaving,
 }
 
-/// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
-/// it is divided by the first. Features whose first numbers have no common divisor occur in all combinations.
-const ALL: [(Feature, &str, u64, u64); 16] = [
-    // Seeds 16, 23, 30, 37 and so on.
-    (Feature::Regions, "regions", 7, 2),
-    // Seeds 14, 22, 30, 38 and so on.
-    (Feature::Addresses, "addresses", 8, 6),
-    // Seeds 17, 28, 39 and so on.
-    (Feature::Backup, "backup", 11, 6),
-    // Seeds 18, 31, 44 and so on.
-    (Feature::Secure, "secure", 13, 5),
-    // Seeds 16, 21, 26, 31, 36 and so on.
-    (Feature::Policies, "policies", 5, 1),
-    // Most of the seeds whose members change, see `layout`.
-    (Feature::Splits, "splits", 3, 1),
-    // Seeds 20, 37, 71 and so on.
-    (Feature::Sick, "sick", 17, 3),
-    // Seeds 19, 38, 57 and so on.
-    (Feature::Sets, "sets", 19, 0),
-    // Seeds 27, 50, 73 and so on.
-    (Feature::Triggers, "triggers", 23, 4),
-    // Seeds 33, 62, 91 and so on.
-    (Feature::Functions, "functions", 29, 4),
-    // Seeds 35, 66, 97 and so on.
-    (Feature::EarlyPurges, "early-purges", 31, 4),
-    // Seeds 24, 65 and so on.
-    (Feature::Restarts, "restarts", 41, 24),
-    // Seeds 32, 69, 106 and so on.
-    (Feature::Once, "once", 37, 32),
-    // Seeds 29, 76, 123 and so on.
-    (Feature::Stops, "stops", 47, 29),
-    // Seeds 18, 27, 36 and so on.
-    (Feature::Doubts, "doubts", 9, 0),
-    // Seeds 16, 25, 34 and so on.
-    (Feature::Pruning, "pruning", 9, 7),
+/// Each feature with its name, and the percentage of the seeds that have it. Those that add faults or take long are rarer.
+const ALL: [(Feature, &str, u64); 31] = [
+    (Feature::Regions, "regions", 35),
+    (Feature::Addresses, "addresses", 35),
+    (Feature::Backup, "backup", 35),
+    (Feature::Secure, "secure", 35),
+    (Feature::Policies, "policies", 50),
+    (Feature::Splits, "splits", 30),
+    (Feature::Sick, "sick", 35),
+    (Feature::Sets, "sets", 50),
+    (Feature::Triggers, "triggers", 50),
+    (Feature::Functions, "functions", 50),
+    (Feature::EarlyPurges, "early-purges", 50),
+    (Feature::Restarts, "restarts", 50),
+    (Feature::Once, "once", 50),
+    (Feature::Stops, "stops", 50),
+    (Feature::Doubts, "doubts", 50),
+    (Feature::Pruning, "pruning", 50),
+    (Feature::Members, "members", 30),
+    (Feature::Minority, "minority", 35),
+    (Feature::Services, "services", 50),
+    (Feature::Notifiers, "notifiers", 50),
+    (Feature::Schedules, "schedules", 50),
+    (Feature::Limits, "limits", 50),
+    (Feature::Keys, "keys", 50),
+    (Feature::Repairs, "repairs", 50),
+    (Feature::Migration, "migration", 50),
+    (Feature::LongTasks, "long-tasks", 50),
+    (Feature::Retention, "retention", 50),
+    (Feature::LargeValues, "large-values", 50),
+    (Feature::Search, "search", 50),
+    (Feature::Operations, "operations", 50),
+    (Feature::Misbehaving, "misbehaving", 50),
 ];
 
-/// The seeds up to this one have no features. Most planted bugs and tests use them.
-const PLAIN_UP_TO: u64 = 13;
-/// Later seeds that are recorded for other situations, in `regressions.txt`, for planted bugs and in tests.
-/// They have no features, either.
-pub(super) const RECORDED: [u64; 22] =
-    [15, 54, 64, 78, 101, 110, 115, 124, 190, 213, 271, 321, 325, 331, 338, 413, 853, 877, 1136, 1169, 1717, 770_033];
+impl Feature {
+    /// The name on the command line.
+    pub(super) fn name(self) -> &'static str {
+        ALL.into_iter().find(|(feature, ..)| *feature == self).map_or("", |(_, name, _)| name)
+    }
+}
 
 /// The features of a run. As text, their names with commas between them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Features(BTreeSet<Feature>);
 
 impl Features {
-    /// The features that a seed chooses.
+    /// The features that a seed chooses. It draws each by itself, so a new feature leaves the others as they are.
     pub(super) fn of_seed(seed: u64) -> Self {
-        if seed <= PLAIN_UP_TO || RECORDED.contains(&seed) {
-            return Self::default();
-        }
-        let chosen = ALL.into_iter().filter(|(_, _, every, rest)| seed % every == *rest).map(|(feature, ..)| feature);
-        Self(chosen.filter(|feature| *feature != Feature::Splits || layout::wants_splits(seed)).collect())
+        let chosen = ALL.into_iter().filter(|(_, name, percent)| Rng::for_purpose(seed, &format!("with {name}")).percent(*percent));
+        Self(chosen.map(|(feature, ..)| feature).collect())
+    }
+
+    /// All features.
+    pub(super) fn all() -> Self {
+        Self(ALL.into_iter().map(|(feature, ..)| feature).collect())
+    }
+
+    /// The names of the features.
+    pub(super) fn names(&self) -> Vec<&'static str> {
+        self.0.iter().map(|feature| feature.name()).collect()
     }
 
     /// True if the run has this feature.
@@ -171,8 +194,7 @@ impl FromStr for Features {
 
 impl fmt::Display for Features {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<&str> = ALL.into_iter().filter(|(feature, ..)| self.has(*feature)).map(|(_, name, ..)| name).collect();
-        f.write_str(&names.join(","))
+        f.write_str(&self.names().join(","))
     }
 }
 
@@ -181,17 +203,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_forty_seeds_have_each_feature() {
-        for (feature, name, ..) in ALL {
-            assert!((1..=40).any(|seed| Features::of_seed(seed).has(feature)), "{name}");
-        }
-    }
-
-    #[test]
-    fn the_seeds_of_regressions_have_no_features() {
-        let seeds = include_str!("../regressions.txt").lines().filter_map(|line| line.split(' ').next()?.parse::<u64>().ok());
-        for seed in seeds {
-            assert_eq!(Features::of_seed(seed), Features::default(), "seed {seed}");
+    fn each_pair_of_features_meets_in_the_seeds_of_ci() {
+        let drawn: Vec<Features> = (1..=40).map(Features::of_seed).collect();
+        for (one, ..) in ALL {
+            for (other, ..) in ALL.into_iter().filter(|(other, ..)| *other != one) {
+                assert!(drawn.iter().any(|seed| seed.has(one) && seed.has(other)), "{one:?} and {other:?}");
+            }
         }
     }
 

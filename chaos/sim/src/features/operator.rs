@@ -22,9 +22,6 @@ use crate::{
     story::{self, Story},
 };
 
-/// Name of the operator's host.
-pub(crate) const HOST: &str = "operator";
-
 /// Timeout of a call with all its retries.
 const CALL_WITHIN: Duration = Duration::from_secs(12);
 /// Timeout of a single try.
@@ -39,7 +36,11 @@ const GOOD_REASONS: [&str; 5] = ["NODE_ANSWERS", "NODE_SILENT", "NODE_LEAVES", "
 
 /// What the operator is to do. All clones share the same queue.
 #[derive(Clone, Default)]
-pub(crate) struct Orders(Arc<Mutex<VecDeque<Order>>>);
+pub(crate) struct Orders {
+    waiting: Arc<Mutex<VecDeque<Order>>>,
+    /// The number of orders that wait or are being carried out.
+    open: Arc<Mutex<usize>>,
+}
 
 /// A change of a node.
 #[derive(Clone, Debug)]
@@ -55,7 +56,13 @@ pub(crate) struct Order {
 impl Orders {
     /// Tells the operator to change a node.
     pub(crate) fn give(&self, order: Order) {
-        self.0.lock().push_back(order);
+        self.waiting.lock().push_back(order);
+        *self.open.lock() += 1;
+    }
+
+    /// True if the operator has nothing to do.
+    pub(crate) fn are_done(&self) -> bool {
+        *self.open.lock() == 0
     }
 }
 
@@ -64,19 +71,32 @@ pub(crate) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
     let client =
         Client::new(Options { endpoints: scene.endpoints(0), timeout: CALL_WITHIN, try_timeout: TRY_WITHIN, ..secure::client_options() })?;
     if let Some(regions) = scene.regions.clone() {
-        tokio::task::spawn_local(regions.place_leaders(client.clone(), story.clone()));
+        let (client, story) = (client.clone(), story.clone());
+        tokio::task::spawn_local(async move {
+            regions.clone().place_leaders(client.clone(), story.clone()).await;
+            story.until_fault().await;
+            regions.place_leaders(client, story).await;
+        });
     }
+    let (finalizer, told) = (client.clone(), story.clone());
+    tokio::task::spawn_local(async move {
+        told.until_fault().await;
+        // The newest format becomes active without this call, too, so a refusal does no harm.
+        finalizer.finalize_format(Default::default()).await.ok();
+    });
     let mut drains: BTreeMap<NodeId, Vec<JoinHandle<()>>> = BTreeMap::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let Some(order) = orders.0.lock().pop_front() else { continue };
+        let Some(order) = orders.waiting.lock().pop_front() else { continue };
         let (node, change) = (order.node, order.change);
         let carried_out = carry_out(client.clone(), order, story.clone());
         // A drain that is still being repeated could be accepted after its `undrain`, and would never end.
         let before = if change == NodeChange::Undrain { drains.remove(&node).unwrap_or_default() } else { Vec::new() };
+        let open = orders.open.clone();
         let task = tokio::task::spawn_local(async move {
             futures::future::join_all(before).await;
             carried_out.await;
+            *open.lock() -= 1;
         });
         if change == NodeChange::Drain {
             drains.entry(node).or_default().push(task);
@@ -86,10 +106,9 @@ pub(crate) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
 
 async fn carry_out(client: Client, order: Order, story: Story) {
     let Order { node, change, until } = order;
-    let name = format!("{HOST}: {} of node {node}", change.as_str_name());
+    let name = format!("operator: {} of node {node}", change.as_str_name());
     let reason = "the simulation asks for it".to_owned();
     let request = ChangeNodeRequest { node_id: node, change: change.into(), reason, ..ChangeNodeRequest::default() };
-    // Each answer is told once, because a log that grows is a sign that something still happens.
     let mut told = BTreeSet::new();
     loop {
         let (answer, ends) = match client.change_node(request.clone()).await {

@@ -151,9 +151,7 @@ pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
     let mut is_cut = dice.percent(50);
     for id in first.. {
         let lasts = Duration::from_millis(dice.between(2_000, if scene.gentle { plan::GENTLE_MS } else { 25_000 }));
-        if at + lasts + plan::QUIET_END > scene.turmoil {
-            break;
-        }
+        let Some(lasts) = plan::fit(scene, at, lasts) else { break };
         let region = if dice.percent(50) { regions.leaders[0] } else { *dice.one_of(&NAMES) };
         faults.push(Planned { id, at, lasts, what: FaultKind::Region(if is_cut { Outage::Cut(region) } else { Outage::Lost(region) }) });
         at += lasts + Duration::from_millis(dice.between(15_000, 40_000));

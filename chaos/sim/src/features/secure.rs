@@ -21,7 +21,7 @@ use quorus_node_base::{
 };
 use quorus_sdk::Options;
 use quorus_tls::{Anchors, ClientConfig, Expected, Verifier};
-use tonic::Request;
+pub(crate) use quorus_workload::site::request;
 
 use super::Feature;
 use crate::{
@@ -120,13 +120,4 @@ pub(crate) fn open(data_folder: &Path, mut config: Config) -> Result<(Config, Tr
 pub(crate) fn client_options() -> Options {
     let credential = credentials().map(|credentials| credentials.clients.clone());
     Options { connector: Some(Arc::new(SimulatedNet)), credential, ..Options::default() }
-}
-
-/// A request for a plain channel, with a key if one is given.
-pub(crate) fn request<T>(message: T, key: Option<&str>) -> Request<T> {
-    let mut request = Request::new(message);
-    if let Some(shown) = key.and_then(|key| format!("Bearer {key}").parse().ok()) {
-        request.metadata_mut().insert("authorization", shown);
-    }
-    request
 }

@@ -5,14 +5,10 @@
 //! is that excess calls are refused at once, that nothing else suffers, and that the cluster works
 //! as before when the burst is over.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quorus_check::record::{Call, Ending, Prediction, Shape, StepShape};
+use quorus_check::record::{Call, Ending, Shape};
 use quorus_sdk::{
     Client, Connect, Error, Options, content_digest,
     v1::{self, run_service_client::RunServiceClient},
@@ -22,14 +18,12 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::work;
 use crate::{
+    activities,
     features::secure,
     scene::Scene,
     story::{self, Story},
     world::net::{self, SimulatedNet},
 };
-
-/// Name of the host on which all clients of the burst run.
-pub(crate) const HOST: &str = "crowd";
 
 /// Capacity of a node for concurrent changes in a seed with bursts. It is more than the permanent
 /// clients need.
@@ -66,10 +60,7 @@ impl Crowd {
 
 /// The workflow's shape with its predicted outcome.
 pub(crate) fn shape() -> (String, Shape) {
-    let step = StepShape { step: "only".to_owned(), kind: "set".to_owned(), ..StepShape::default() };
-    let prediction = Prediction { status: "RUN_STATUS_SUCCEEDED".to_owned(), ..Prediction::default() };
-    let predictions = BTreeMap::from([(String::new(), prediction)]);
-    (WORKFLOW.to_owned(), Shape { workflow: WORKFLOW.to_owned(), steps: vec![step], predictions })
+    (WORKFLOW.to_owned(), activities::shape(WORKFLOW, vec![activities::step("only", "set", &[])], "RUN_STATUS_SUCCEEDED"))
 }
 
 /// Waits for requested bursts and sends them. Never returns.
@@ -90,7 +81,7 @@ pub(crate) async fn run(crowd: Crowd, scene: Arc<Scene>, story: Story) -> turmoi
             }
             let count = TIMES * scene.room();
             let calls = (1..=count).zip(channels.iter().cycle());
-            let calls = calls.map(|(number, channel)| start(channel.clone(), format!("{HOST}-{}-{wave}-{number}", wanted.fault), &story));
+            let calls = calls.map(|(number, channel)| start(channel.clone(), format!("crowd-{}-{wave}-{number}", wanted.fault), &story));
             let ended = futures::future::join_all(calls).await;
             let [done, refused] = [Some(true), Some(false)].map(|how| ended.iter().filter(|ended| **ended == how).count());
             story.note(format_args!("a crowd of {count}: {done} done, {refused} refused"));
@@ -102,10 +93,7 @@ pub(crate) async fn run(crowd: Crowd, scene: Arc<Scene>, story: Story) -> turmoi
 async fn define(scene: &Scene, story: &Story) -> Result<(), Error> {
     let client = Client::new(Options { endpoints: scene.endpoints(0), ..secure::client_options() })?;
     let steps = "\n    - {id: only, set: 1}";
-    while let Err(error) = client.apply_workflow(work::application(WORKFLOW, steps)).await {
-        story.note(format_args!("{HOST} can't apply its workflow yet: {}", error.reason()));
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    work::insist(WORKFLOW, story, || client.apply_workflow(work::application(WORKFLOW, steps))).await;
     Ok(())
 }
 

@@ -1,13 +1,13 @@
 //! Random workflows with a predicted outcome, as a second load beside [`super::work`]. They come
-//! from [`quorus_workload`], and a host of its own drives them.
+//! from [`quorus_workload`].
 //!
 //! This is swarm testing: each seed draws whether it has random workflows, which kinds of steps
 //! they have, how long attempts take, and how often runs are cancelled, terminated or paused. The
 //! amount is limited by the number of tasks without failures, so that no seed takes much longer
 //! than the others.
 //!
-//! Left out are steps that call something outside of the cluster, which the simulation does not
-//! have. Also left out is the combination of concurrency keys with runs that need attention, since
+//! Steps that call something outside of the cluster have an activity of their own.
+//! Left out is the combination of concurrency keys with runs that need attention, since
 //! other runs could then wait for ever.
 //!
 //! Invariant: everything is drawn before the run begins, from streams of random numbers of its own.
@@ -33,10 +33,14 @@ use quorus_workload::{
 };
 
 use super::site::{self, SimulatedSite};
-use crate::{features::Feature, scene::Scene, story::Story};
+use crate::{
+    features::{Feature, admin},
+    scene::Scene,
+    story::Story,
+};
 
-/// Name of the host that drives the random workflows.
-pub(crate) const HOST: &str = "driver";
+/// Name of this load in the log and in the evidence.
+const NAME: &str = "driver";
 
 /// The queue that the simulated workers serve.
 const QUEUE: &str = "default";
@@ -90,18 +94,21 @@ impl Random {
         let mut dice = Rng::for_purpose(scene.seed, "random");
         let has_policies = scene.features.has(Feature::Policies);
         let newer = scene.features.has(Feature::Triggers);
-        // In a secure cluster only people can approve, and the simulation has no issuer of logins.
-        if !(dice.percent(SEEDS_PERCENT) || has_policies || newer) || scene.features.has(Feature::Secure) {
+        if !(dice.percent(SEEDS_PERCENT) || has_policies || newer) {
             return Ok(None);
         }
         let mut mix = Mix { denied: if has_policies { DENIED } else { 0.0 }, newer, ..draw_mix(&mut dice) };
+        if scene.features.has(Feature::Secure) {
+            // In a secure cluster only people can approve, and the simulation has no issuer of logins.
+            mix.weights.approval = 0;
+        }
         let catalogue = Catalogue::draw(&mix, scene.seed, QUEUE)?;
         let budget = (TASKS_A_MINUTE * scene.turmoil.as_secs()).div_ceil(60);
         let mut runs = affordable(&catalogue, runs::draw(&catalogue, &mix, scene.seed, CANDIDATES, Load::at_rate(1.0)), budget);
         if runs.is_empty() {
             return Ok(None);
         }
-        spread(&mut runs, scene.turmoil);
+        spread(&mut runs, scene.turmoil.saturating_sub(waits_for_format(scene).unwrap_or_default()));
         let settings = DriverSettings {
             load: Load::at_rate(1.0),
             run_patience: RUN_PATIENCE,
@@ -133,13 +140,23 @@ impl Random {
     }
 }
 
-/// The name of a driver's client in the evidence.
-fn client(operation: &Operation) -> String {
-    format!("{HOST}/{}", operation.client)
+/// How long the runs wait, because the first format of stored data has neither policies nor templates.
+fn waits_for_format(scene: &Scene) -> Option<Duration> {
+    scene.formats_hidden_for.filter(|_| scene.features.has(Feature::Policies) || scene.features.has(Feature::Triggers))
 }
 
-/// Starts all runs and drives them to their end. Never returns, since the host has to stay up.
+/// The name of a driver's client in the evidence.
+fn client(operation: &Operation) -> String {
+    format!("{NAME}/{}", operation.client)
+}
+
+/// Starts all runs and drives them to their end.
 pub(crate) async fn run(random: Arc<Random>, scene: Arc<Scene>, story: Story) -> turmoil::Result {
+    let load = story.load(NAME);
+    load.set_prepared();
+    admin::ready().await;
+    // The driver applies its workflows itself, so it begins a little before the faults.
+    story.until(|told| told.unprepared.len() <= 2 && (told.has_newest_format || waits_for_format(&scene).is_none())).await;
     let site = Arc::new(SimulatedSite::new(scene)?);
     for again in 1..=APPLIES {
         let (runs, settings) = (random.runs.clone(), random.settings.clone());
@@ -156,16 +173,14 @@ pub(crate) async fn run(random: Arc<Random>, scene: Arc<Scene>, story: Story) ->
         match driven.await {
             Ok(_) => break,
             Err(error) if again == APPLIES => random.recorder.harness_error(format!("the random workflows were never started: {error:#}")),
-            Err(error) => story.note(format_args!("{HOST} can't apply the workflows yet: {error:#}")),
+            Err(error) => story.note(format_args!("{NAME} can't apply the workflows yet: {error:#}")),
         }
     }
-    story.note(format_args!("{HOST} has nothing more to do"));
-    story.client_done();
-    std::future::pending().await
+    load.end();
+    Ok(())
 }
 
-/// Writes the driver's operations into the log, except reads that show nothing new. The simulation
-/// takes a log that does not grow as a sign that nothing happens any more.
+/// Writes the driver's operations into the log, except reads that show nothing new.
 fn watcher(story: Story) -> impl Fn(&Operation) + Send + Sync + 'static {
     let (sequences, failures) = (Mutex::new(BTreeMap::<String, u64>::new()), Mutex::new(BTreeSet::<String>::new()));
     move |operation| {

@@ -27,6 +27,7 @@ use crate::{
 pub(crate) struct SimulatedSite {
     scene: Arc<Scene>,
     channels: Vec<Channel>,
+    key: Option<&'static str>,
 }
 
 impl SimulatedSite {
@@ -36,9 +37,20 @@ impl SimulatedSite {
     ///
     /// If an address is invalid.
     pub(crate) fn new(scene: Arc<Scene>) -> anyhow::Result<Self> {
-        let channel = |node| Ok(SimulatedNet.channel(&site::endpoint(&net::address(node))?));
-        let channels = (1..=scene.nodes).map(channel).collect::<anyhow::Result<_>>()?;
-        Ok(Self { scene, channels })
+        let machines = 1..=scene.nodes;
+        Self::of(scene, machines)
+    }
+
+    /// The same for the nodes on these machines.
+    pub(crate) fn of(scene: Arc<Scene>, machines: impl IntoIterator<Item = u64>) -> anyhow::Result<Self> {
+        let channel = |machine| Ok(SimulatedNet.channel(&site::endpoint(&net::url(machine))?));
+        let channels = machines.into_iter().map(channel).collect::<anyhow::Result<_>>()?;
+        Ok(Self { scene, channels, key: secure::credentials().map(|credentials| credentials.clients.as_str()) })
+    }
+
+    /// The same site with the key of workers.
+    pub(crate) fn for_workers(self) -> Self {
+        Self { key: secure::credentials().map(|credentials| credentials.workers.as_str()), ..self }
     }
 }
 
@@ -53,6 +65,10 @@ impl Site for SimulatedSite {
 
     fn worker(&self, name: &str) -> WorkerBuilder {
         worker(&self.scene, 0, name)
+    }
+
+    fn key(&self) -> Option<&str> {
+        self.key
     }
 }
 

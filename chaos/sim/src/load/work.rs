@@ -5,39 +5,32 @@
 //! fails before it succeeds. So the outcome of every run is known beforehand.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use quorus_chaos_base::random::Rng;
-use quorus_check::record::{Call, Ending, Prediction, Shape, StepShape};
+use quorus_check::record::{Call, Shape};
 use quorus_sdk::{
-    Client, Error, LedgerEntry, LedgerEvent, Options, TaskContext, TaskError, content_digest,
+    Error, LedgerEntry, LedgerEvent, TaskContext, TaskError,
     v1::{self, apply_workflow_request::Definition},
 };
-use quorus_workload::{tasks, wire::answer_of};
+use quorus_workload::tasks::{self, LedgerWriter};
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::site;
 use crate::{
-    features::{admin, once, pruning, secure, stops},
+    activities::{Activities, Asked, Caller, shape, start_request, step},
+    features::admin,
     scene::{self, Scene},
-    story::{self, Story},
+    story::Story,
 };
 
-/// Timeout of a call with all its retries.
-const CALL_WITHIN: Duration = Duration::from_secs(12);
-/// Timeout of a single try.
-const TRY_WITHIN: Duration = Duration::from_secs(4);
-/// How often a client sends a request with the same request id while its outcome is unknown.
-const ASKS: u32 = 3;
-/// How long a client waits until it looks whether a run is held.
-const SKIP_AFTER: Duration = Duration::from_secs(8);
+/// How many tasks a worker executes at a time. The long tasks of all activities together leave room for short ones.
+const CONCURRENCY: usize = 48;
 
 /// The workflows, as name and steps.
 const WORKFLOWS: [(&str, &str); 10] = [
@@ -113,15 +106,6 @@ pub(crate) fn without_signals() -> impl Iterator<Item = &'static str> {
 
 /// The shapes of the workflows with their predicted outcomes.
 pub(crate) fn shapes() -> BTreeMap<String, Shape> {
-    let step = |step: &str, kind: &str, needs: &[&str]| StepShape {
-        step: step.to_owned(),
-        kind: kind.to_owned(),
-        needs: needs.iter().map(|need| (*need).to_owned()).collect(),
-        attempts_max: if kind == "task" { 3 } else { 0 },
-        retry_after_ms: if kind == "task" { 1000 } else { 0 },
-        ..StepShape::default()
-    };
-    let predicts = |status: &str| BTreeMap::from([(String::new(), Prediction { status: status.to_owned(), ..Prediction::default() })]);
     let mut chain = vec![step("a", "task", &[]), step("b", "task", &["a"]), step("c", "task", &["b"])];
     (chain[1].attempts_max, chain[1].retry_after_ms) = (6, 700);
     let mut saga = vec![step("reserve", "task", &[]), step("charge", "task", &["reserve"]), step("ship", "task", &["charge"])];
@@ -150,28 +134,28 @@ pub(crate) fn shapes() -> BTreeMap<String, Shape> {
         ("backlog", vec![step("waits", "task", &[])], "RUN_STATUS_SUCCEEDED"),
         ("family", vec![step("child", "workflow", &[]), step("last", "task", &["child"])], "RUN_STATUS_SUCCEEDED"),
     ];
-    let shape = |(name, steps, status): (&str, Vec<StepShape>, &str)| {
-        (name.to_owned(), Shape { workflow: name.to_owned(), steps, predictions: predicts(status) })
-    };
-    shapes.into_iter().map(shape).collect()
+    shapes.into_iter().map(|(name, steps, status)| (name.to_owned(), shape(name, steps, status))).collect()
 }
 
 /// Runs the workers of a host until it dies. The tasks that they were executing are then lost.
 ///
 /// The queue `late` gets its worker only when the load ends. So its tasks wait through all faults.
-pub(crate) async fn run_worker(number: u64, scene: Arc<Scene>, story: Story) -> turmoil::Result {
+pub(crate) async fn run_worker(number: u64, activities: Activities, scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let name = scene::worker(number);
     story.note(format_args!("{name} starts"));
     admin::ready().await;
     let ledger_writer = site::ledger_writer(&name, &story);
-    let builder = || {
-        let (name, story) = (name.clone(), story.clone());
-        tasks::register(site::worker(&scene, number, &name).concurrency(16), &ledger_writer)
-            .register("work", move |context: TaskContext| work(context, name.clone(), story.clone()))
+    let builder = |ledger_writer: &LedgerWriter| {
+        let (own, story) = (ledger_writer.worker.to_string(), story.clone());
+        tasks::register(site::worker(&scene, number, &name).name(&own).concurrency(CONCURRENCY), ledger_writer)
+            .register("work", move |context: TaskContext| work(context, own.clone(), story.clone()))
     };
-    let (worker, late_worker) = (builder().build()?, builder().queue("late").build()?);
+    let worker =
+        activities.iter().fold(builder(&ledger_writer), |worker, activity| activity.clone().register(worker, &ledger_writer)).build()?;
+    // Workers with one name could replace each other.
+    let late_worker = builder(&site::ledger_writer(&format!("{name}-late"), &story)).queue("late").build()?;
     let late = async {
-        tokio::time::sleep(scene.turmoil.saturating_sub(story::now())).await;
+        story.until(|told| told.is_healed).await;
         late_worker.run(std::future::pending()).await
     };
     futures::try_join!(worker.run(std::future::pending()), late)?;
@@ -179,7 +163,7 @@ pub(crate) async fn run_worker(number: u64, scene: Arc<Scene>, story: Story) -> 
 }
 
 /// Length of a slice of work in milliseconds. The worker records an effect after each slice.
-const SLICE_MS: u64 = 400;
+pub(crate) const SLICE_MS: u64 = 400;
 
 async fn work(context: TaskContext, worker: String, story: Story) -> Result<Value, TaskError> {
     story.keep_key(context.task());
@@ -209,222 +193,75 @@ async fn work(context: TaskContext, worker: String, story: Story) -> Result<Valu
 /// Runs a client: it applies the workflows, then starts, reads and controls runs while faults
 /// occur. Never returns, since the host has to stay up.
 pub(crate) async fn run_client(number: u64, scene: Arc<Scene>, story: Story) -> turmoil::Result {
-    let mut person = Person::new(number, scene.clone(), story.clone())?;
-    person.define(&scene).await;
-    let mut pruner = None;
-    if number == 1 && pruning::is_active(&scene) {
-        let options = Options { endpoints: scene.endpoints(0), timeout: CALL_WITHIN, try_timeout: TRY_WITHIN, ..secure::client_options() };
-        pruner = Some(tokio::task::spawn_local(pruning::run(Client::new(options)?, scene.clone(), story.clone())));
+    let name = scene::client(number);
+    let load = story.load(&name);
+    let caller = Caller::new(&name, number + 1, scene, story)?;
+    admin::ready().await;
+    if number == 1 {
+        for (name, steps) in WORKFLOWS {
+            caller.insist(name, || caller.client.apply_workflow(application(name, steps))).await;
+        }
     }
-    let until = tokio::time::Instant::now() + scene.turmoil;
+    load.begin().await;
+    let mut person = Person { number, dice: caller.dice(), caller, runs: Vec::new(), later: JoinSet::new() };
     let pace = person.dice.between(600, 3000);
-    while tokio::time::Instant::now() < until {
-        person.act().await;
-        let pause = person.dice.around(pace);
-        tokio::time::sleep(Duration::from_millis(pause)).await;
+    while person.caller.goes_on() {
+        if !person.runs.is_empty() && person.dice.percent(35) {
+            person.read().await;
+        } else {
+            person.start().await;
+        }
+        person.caller.pause(person.dice.around(pace)).await;
     }
-    person.send_all_signals().await;
-    if let Some(pruner) = pruner {
-        pruner.await?;
-    }
-    story.note(format_args!("{} has nothing more to do", scene::client(number)));
-    story.client_done();
+    person.later.join_all().await;
+    load.end();
     std::future::pending().await
 }
 
-/// A client, which has one call at a time.
+/// A permanent client.
 struct Person {
     number: u64,
-    /// Number of calls whose outcome the client never learned. It is part of the client's name in
-    /// the evidence.
-    lives: u64,
-    started: u64,
-    story: Story,
-    client: Client,
-    retried: Arc<AtomicBool>,
+    caller: Caller,
     dice: Rng,
-    workflows: Vec<(&'static str, &'static str)>,
     runs: Vec<String>,
-    signals: VecDeque<(Duration, String)>,
-    cancels: VecDeque<(Duration, String)>,
-    skips: VecDeque<(Duration, String)>,
+    /// The signals and cancels that are still to be sent.
+    later: JoinSet<Asked<v1::Run>>,
 }
 
 impl Person {
-    fn new(number: u64, scene: Arc<Scene>, story: Story) -> Result<Self, Error> {
-        let retried = Arc::new(AtomicBool::new(false));
-        let noted = retried.clone();
-        let client = Client::new(Options {
-            endpoints: scene.endpoints(number + 1),
-            region: scene.region_of(&scene::client(number)),
-            timeout: CALL_WITHIN,
-            try_timeout: TRY_WITHIN,
-            on_retry: Some(Arc::new(move |_| noted.store(true, Ordering::Relaxed))),
-            ..secure::client_options()
-        })?;
-        let dice = Rng::for_purpose(scene.seed, &scene::client(number));
-        Ok(Self {
-            number,
-            lives: 0,
-            started: 0,
-            story,
-            client,
-            retried,
-            dice,
-            workflows: [&WORKFLOWS[..], stops::workflows(&scene), &once::workflows(&scene)[..]].concat(),
-            runs: Vec::new(),
-            signals: VecDeque::new(),
-            cancels: VecDeque::new(),
-            skips: VecDeque::new(),
-        })
-    }
-
-    /// Applies all workflows, and tries until that succeeds. Every client does so, since applying a
-    /// workflow twice changes nothing.
-    async fn define(&self, scene: &Scene) {
-        for &(name, steps) in &self.workflows {
-            loop {
-                match self.client.apply_workflow(application(name, &once::steps(scene, steps))).await {
-                    Ok(_) => break,
-                    Err(error) => self.story.note(format_args!("{} can't apply {name} yet: {}", self.name(), error.reason())),
-                }
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-        }
-        self.story.note(format_args!("{} has applied the workflows", self.name()));
-    }
-
-    fn name(&self) -> String {
-        if self.lives == 0 { scene::client(self.number) } else { format!("{}.{}", scene::client(self.number), self.lives) }
-    }
-
-    async fn act(&mut self) {
-        let now = story::now();
-        if self.signals.front().is_some_and(|(due, _)| *due <= now) {
-            if let Some((_, run)) = self.signals.pop_front() {
-                self.signal(run).await;
-            }
-        } else if self.cancels.front().is_some_and(|(due, _)| *due <= now) {
-            if let Some((_, run_id)) = self.cancels.pop_front() {
-                let request = v1::CancelRunRequest { run_id: run_id.clone(), ..Default::default() };
-                let client = self.client.clone();
-                self.ask(Call::Cancel { run_id }, || client.cancel_run(request.clone())).await;
-            }
-        } else if self.skips.front().is_some_and(|(due, _)| *due <= now) {
-            if let Some((_, run_id)) = self.skips.pop_front()
-                && !once::skip_all(&self.client, &run_id).await
-            {
-                self.skips.push_back((story::now() + SKIP_AFTER, run_id));
-            }
-        } else if !self.runs.is_empty() && self.dice.percent(35) {
-            let run_id = self.dice.one_of(&self.runs).clone();
-            let stale = self.dice.percent(30);
-            let consistency = if stale { v1::Consistency::Stale } else { v1::Consistency::Unspecified }.into();
-            let request = v1::GetRunRequest { run_id: run_id.clone(), consistency, ..Default::default() };
-            let client = self.client.clone();
-            self.ask(Call::Get { run_id, stale }, || client.get_run(request.clone())).await;
-        } else {
-            self.start().await;
-        }
+    async fn read(&mut self) {
+        let run_id = self.dice.one_of(&self.runs).clone();
+        let stale = self.dice.percent(30);
+        let consistency = if stale { v1::Consistency::Stale } else { v1::Consistency::Unspecified }.into();
+        let request = v1::GetRunRequest { run_id: run_id.clone(), consistency, ..Default::default() };
+        self.caller.ask(Call::Get { run_id, stale }, || self.caller.client.get_run(request.clone())).await;
     }
 
     async fn start(&mut self) {
-        self.started += 1;
-        let (workflow, _) = *self.dice.one_of(&self.workflows);
-        let run_id = format!("{workflow}-{}-{}", self.number, self.started);
-        let request_id = format!("request-{}-{}", self.number, self.started);
+        let (workflow, steps) = *self.dice.one_of(&WORKFLOWS);
+        let run_id = format!("{workflow}-{}-{}", self.number, self.runs.len() + 1);
         let ms = *self.dice.one_of(&[0, 100, 700, 2500, 9000]);
-        let input = json!({"ms": ms, "fails": self.dice.between(0, 3)});
-        let input = v1::Payload { data: input.to_string().into(), encoding: "json".to_owned() };
-        let call = Call::Start {
-            run_id: run_id.clone(),
-            request_id: request_id.clone(),
-            workflow: workflow.to_owned(),
-            input_sha256: content_digest(Some(&input)),
-            retried: false,
-        };
-        let request = v1::StartRunRequest {
-            workflow: workflow.to_owned(),
-            run_id: run_id.clone(),
-            request_id,
-            input: Some(input),
-            ..Default::default()
-        };
-        self.story.keep_start(request.clone());
-        let client = self.client.clone();
-        let start = || {
-            let (client, request) = (client.clone(), request.clone());
-            async move { client.start_run(request).await.map(|answer| answer.run.unwrap_or_default()) }
-        };
-        let done = self.ask(call, start).await;
-        if matches!(workflow, "signalled" | "early") && done != Some(false) {
-            let due = story::now() + Duration::from_millis(self.dice.between(0, 6_000));
-            self.signals.push_back((due, run_id.clone()));
-        } else if workflow == once::HELD {
-            self.skips.push_back((story::now() + SKIP_AFTER, run_id.clone()));
-        } else if self.dice.percent(6) {
-            let due = story::now() + Duration::from_millis(self.dice.between(0, 6_000));
-            self.cancels.push_back((due, run_id.clone()));
+        let request = start_request(workflow, &run_id, &json!({"ms": ms, "fails": self.dice.between(0, 3)}));
+        self.caller.story.keep_start(request.clone());
+        self.runs.push(run_id.clone());
+        let (caller, needs_signal) = (self.caller.clone(), steps.contains("signal:"));
+        if needs_signal {
+            // A start with an unknown outcome could take effect after its signal was refused.
+            caller.start_with(request).await;
+        } else {
+            caller.try_start(request).await;
         }
-        self.runs.push(run_id);
-    }
-
-    async fn signal(&mut self, run_id: String) {
-        let signal_id = format!("signal-{run_id}");
-        let request = v1::SignalRunRequest {
-            run_id: run_id.clone(),
-            name: "go".to_owned(),
-            signal_id: signal_id.clone(),
-            ..v1::SignalRunRequest::default()
-        };
-        let client = self.client.clone();
-        let call = Call::Signal { run_id: run_id.clone(), signal: "go".to_owned(), signal_id };
-        // Without the signal the run would wait for ever, so a signal with an unknown outcome is
-        // sent again.
-        if self.ask(call, || client.signal_run(request.clone())).await.is_none() {
-            self.signals.push_back((story::now(), run_id));
-            tokio::time::sleep(Duration::from_millis(500)).await;
+        if needs_signal || self.dice.percent(6) {
+            let after = Duration::from_millis(self.dice.between(0, 6_000));
+            self.later.spawn_local(async move {
+                tokio::time::sleep(after).await;
+                if needs_signal {
+                    caller.signal(&run_id, "go", &format!("signal-{run_id}"), None).await
+                } else {
+                    caller.cancel(&run_id).await
+                }
+            });
         }
-    }
-
-    async fn send_all_signals(&mut self) {
-        while let Some((_, run)) = self.signals.pop_front() {
-            self.signal(run).await;
-        }
-    }
-
-    /// Sends a request, again with the same request id while its outcome is unknown, and records
-    /// the result. True if it succeeded, false if it was refused, None if its outcome stays
-    /// unknown.
-    async fn ask<F: Future<Output = Result<v1::Run, Error>>>(&mut self, call: Call, mut send: impl FnMut() -> F) -> Option<bool> {
-        let name = self.name();
-        let id = self.story.invoke(&name, call);
-        self.retried.store(false, Ordering::Relaxed);
-        let mut tries = 0;
-        let result = loop {
-            tries += 1;
-            let result = send().await;
-            let known = result.as_ref().map_or_else(|error| is_answer(error, self.retried.load(Ordering::Relaxed)), |_| true);
-            if known || tries == ASKS {
-                break result;
-            }
-            self.retried.store(true, Ordering::Relaxed);
-        };
-        let again = self.retried.load(Ordering::Relaxed);
-        let (ending, done) = match result {
-            Ok(run) => (Ending::Ok(answer_of(Some(&run))), Some(true)),
-            Err(error) if is_answer(&error, again) => (Ending::Fail { reason: error.reason().to_owned() }, Some(false)),
-            Err(error) => (Ending::Info { what: kind_of(&error) }, None),
-        };
-        if done.is_none() {
-            self.lives += 1;
-        }
-        self.story.end(id, ending, |operation| {
-            if let Call::Start { retried, .. } = &mut operation.call {
-                *retried = again;
-            }
-        });
-        done
     }
 }
 
@@ -435,8 +272,7 @@ pub(crate) fn application(name: &str, steps: &str) -> v1::ApplyWorkflowRequest {
     v1::ApplyWorkflowRequest { definition, ..Default::default() }
 }
 
-/// Sends a request of an operator until it succeeds. Each kind of error is written to the log once, because a log that
-/// grows is a sign that something still happens.
+/// Sends a request of an operator until it succeeds. Each kind of error is written to the log once.
 pub(crate) async fn insist<T, F: Future<Output = Result<T, Error>>>(what: &str, story: &Story, send: impl Fn() -> F) -> T {
     let mut told = BTreeSet::new();
     loop {
@@ -445,7 +281,7 @@ pub(crate) async fn insist<T, F: Future<Output = Result<T, Error>>>(what: &str, 
                 story.note(format_args!("{what}: done"));
                 return answer;
             }
-            Err(error) if told.insert(kind_of(&error)) => story.note(format_args!("{what}: not yet: {}", kind_of(&error))),
+            Err(error) if told.insert(kind_of(&error)) => story.note(format_args!("{what}: not yet: {error}")),
             Err(_) => {}
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

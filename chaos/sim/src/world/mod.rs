@@ -2,30 +2,35 @@
 //! faults need.
 //!
 //! `net`, `links`, `node` and `chance` give the hosts a network, disks, clocks and random numbers. `nemesis` injects the planned
-//! faults. `traffic` counts the messages between nodes.
+//! faults. `traffic` counts the messages between nodes. `ends` records why nodes and their tasks end.
 //!
 //! Invariant: a node that has ended loses everything that it had in memory at the next simulation
 //! step, like a real process.
 
 pub(crate) mod chance;
+pub(crate) mod ends;
 pub(crate) mod links;
 pub(crate) mod nemesis;
 pub(crate) mod net;
 pub(crate) mod node;
+pub(crate) mod removals;
 pub(crate) mod traffic;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
 };
 
 use anyhow::anyhow;
+use quorus_check::record::ends::End;
 use quorus_node_state::{
+    formats::Format,
     store::ShardStore,
     system::{ClusterInfo, SystemStore},
 };
-use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
+use quorus_raft::{NodeId, Options, disk::MemoryDisk};
 use quorus_tasks::Tasks;
 
 use self::{
@@ -33,25 +38,22 @@ use self::{
     node::{Machine, Stops},
 };
 use super::{
+    activities::{self, Activities},
     features::{
         Feature, addresses, admin, backup,
         operator::{self, Orders},
-        restore, secure,
-        sickness::{self, Patient},
+        restarts, restore, secure,
     },
     harvest,
     load::{
         crowd::{self, Crowd},
+        probes,
         random::{self, Random},
         reader, work,
     },
     scene::{self, Scene},
     story::Story,
 };
-use crate::features::erasures;
-use crate::features::functions::{self, Witness};
-use crate::features::sets::{self, Syncers};
-use crate::features::triggers::{self, Counter};
 
 /// How long after its end a node that ended by itself is started again, as a supervisor would do.
 const RESTARTS_AFTER: Duration = Duration::from_secs(1);
@@ -63,6 +65,8 @@ const IS_OLD: &str = "is not the latest one of this node";
 const HAS_LEFT: &str = "the cluster has removed node";
 /// How often the operator looks for nodes that can't learn of their removal.
 const LOOKS_EVERY: Duration = Duration::from_secs(10);
+/// How often the clients learn what the cluster has recorded.
+const SHOWS_EVERY: Duration = Duration::from_millis(500);
 
 /// The simulated hosts and their links.
 pub(super) struct World {
@@ -76,14 +80,12 @@ pub(super) struct World {
     pub(super) links: Links,
     /// Requests bursts of clients, for faults of overload.
     pub(super) crowd: Crowd,
-    /// The client whose runs must end while a node is sick.
-    pub(super) patient: Patient,
-    /// The clients that apply a set of definitions.
-    pub(super) syncers: Syncers,
-    /// The client that counts the runs of triggers.
-    pub(super) counter: Counter,
-    /// What the durable functions have seen.
-    pub(super) witness: Witness,
+    /// The loads of the features.
+    pub(super) activities: Activities,
+    /// The machine that stays dead or cut off when the faults are healed.
+    pub(super) broken: Option<u64>,
+    /// The host of each node that the cluster has ever had.
+    pub(super) hosts_of_nodes: BTreeMap<NodeId, String>,
     /// Requests changes of nodes through the API.
     pub(super) orders: Orders,
     simulation: turmoil::Sim<'static>,
@@ -93,11 +95,17 @@ pub(super) struct World {
     down: BTreeMap<String, Option<Duration>>,
     /// Machines without a node: it has not joined yet, or has left for good.
     vacant: BTreeSet<u64>,
+    /// True if the broken machine is dead.
+    is_broken_down: bool,
+    /// The hosts whose disk has failed since their start.
+    failed_disks: BTreeSet<String>,
+    /// The ends of nodes.
+    ends: Vec<End>,
 }
 
 impl World {
     /// Creates all hosts.
-    pub(super) fn new(scene: Arc<Scene>, random: Option<Arc<Random>>, story: Story, lying_disks: bool) -> Self {
+    pub(super) fn new(scene: Arc<Scene>, random: Option<Arc<Random>>, activities: Activities, story: Story, lying_disks: bool) -> Self {
         let mut simulation = turmoil::Builder::new()
             .rng_seed(scene.seed)
             .epoch(std::time::UNIX_EPOCH + Duration::from_secs(chance::WALL_AT_ZERO_S))
@@ -113,18 +121,17 @@ impl World {
             let machine = Machine::new(number, new_disk);
             machine.clock.set(scene.offsets.get(&number).copied().unwrap_or_default());
             machines.insert(number, machine.clone());
-            let (scene, stops, story) = (scene.clone(), stops.clone(), story.clone());
+            let (scene, stops, story, activities) = (scene.clone(), stops.clone(), story.clone(), activities.clone());
             simulation.host(net::host(number), move || {
                 if scene.features.has(Feature::EarlyPurges) {
                     machine.disk().report_flushes();
                 }
-                let writer = WriterMode::Task { sync_max: scene.sync_max };
-                let (snapshot_every, keep_logs) = (scene.snapshot_every, scene.keep_logs);
                 let tasks = Tasks::for_simulation();
-                let ends = scene.features.has(Feature::Restarts).then(|| crate::features::restarts::run(tasks.clone(), scene.turmoil));
-                let replication = Options { tasks, snapshot_every, keep_logs, early_purge_bytes_min: 1, writer, ..Options::default() };
+                let ends = scene.features.has(Feature::Restarts).then(|| restarts::run(tasks.clone(), net::host(number), story.clone()));
+                let replication = Options { tasks, ..scene.replication() };
                 let config = if machine.joins() { scene.joining(number) } else { scene.config(number) };
-                let config = restore::configure(addresses::configure(&scene, number, config));
+                let mut config = restore::configure(addresses::configure(&scene, number, config));
+                activities.iter().for_each(|activity| activity.configure(&mut config));
                 let node = node::run(machine.clone(), config, replication, stops.clone(), story.clone());
                 async move {
                     if let Some(ends) = ends {
@@ -135,51 +142,36 @@ impl World {
             });
         }
         for worker in 1..=scene.workers {
-            let (scene, story) = (scene.clone(), story.clone());
-            simulation.host(scene::worker(worker), move || work::run_worker(worker, scene.clone(), story.clone()));
+            let (scene, story, activities) = (scene.clone(), story.clone(), activities.clone());
+            simulation.host(scene::worker(worker), move || work::run_worker(worker, activities.clone(), scene.clone(), story.clone()));
         }
         for client in 1..=scene.clients {
             let (scene, story) = (scene.clone(), story.clone());
             simulation.host(scene::client(client), move || work::run_client(client, scene.clone(), story.clone()));
         }
-        if let Some(random) = random {
-            let (scene, story) = (scene.clone(), story.clone());
-            simulation.host(random::HOST, move || random::run(random.clone(), scene.clone(), story.clone()));
-        }
-        let (asked, told) = (scene.clone(), story.clone());
-        simulation.host(reader::HOST, move || reader::run(asked.clone(), told.clone()));
-        let crowd = Crowd::default();
-        let (comes, asked, told) = (crowd.clone(), scene.clone(), story.clone());
-        simulation.host(crowd::HOST, move || crowd::run(comes.clone(), asked.clone(), told.clone()));
-        let patient = Patient::default();
-        if scene.features.has(Feature::Sick) {
-            let (given, asked, told) = (patient.clone(), scene.clone(), story.clone());
-            simulation.host(sickness::HOST, move || sickness::run(given.clone(), asked.clone(), told.clone()));
-        }
-        if erasures::is_active(&scene) {
-            let (asked, told) = (scene.clone(), story.clone());
-            simulation.host(erasures::HOST, move || erasures::run(asked.clone(), told.clone()));
-        }
-        let syncers = Syncers::default();
-        if scene.features.has(Feature::Sets) {
-            let (given, asked) = (syncers.clone(), scene.clone());
-            simulation.host(sets::HOST, move || sets::run(given.clone(), asked.clone()));
-        }
-        let counter = Counter::default();
-        if scene.features.has(Feature::Triggers) {
-            let (given, asked) = (counter.clone(), scene.clone());
-            simulation.host(triggers::HOST, move || triggers::run(given.clone(), asked.clone()));
-        }
-        let witness = Witness::default();
-        if scene.features.has(Feature::Functions) {
-            let (given, asked) = (witness.clone(), scene.clone());
-            simulation.host(functions::HOST, move || functions::run(given.clone(), asked.clone()));
-        }
-        let orders = Orders::default();
-        if scene.moves_replicas() {
-            let (given, asked, told) = (orders.clone(), scene.clone(), story.clone());
-            simulation.host(operator::HOST, move || operator::run(given.clone(), asked.clone(), told.clone()));
-        }
+        let (crowd, orders) = (Crowd::default(), Orders::default());
+        let shared = (activities.clone(), random, crowd.clone(), orders.clone(), scene.clone(), story.clone());
+        // These share a host, because each host costs time in every step.
+        simulation.host(activities::HOST, move || {
+            let (activities, random, crowd, orders, scene, story) = shared.clone();
+            async move {
+                activities.start(&scene, &story)?;
+                let mut clients = tokio::task::JoinSet::new();
+                if let Some(random) = random {
+                    clients.spawn_local(random::run(random, scene.clone(), story.clone()));
+                }
+                if scene.is_crowded() {
+                    clients.spawn_local(crowd::run(crowd, scene.clone(), story.clone()));
+                }
+                clients.spawn_local(reader::run(scene.clone(), story.clone()));
+                clients.spawn_local(probes::run(scene.clone(), story.clone()));
+                clients.spawn_local(operator::run(orders, scene, story));
+                while let Some(ended) = clients.join_next().await {
+                    ended??;
+                }
+                Ok(())
+            }
+        });
         if scene.features.has(Feature::Backup) {
             let (asked, told) = (scene.clone(), story.clone());
             simulation.host(backup::HOST, move || backup::run(asked.clone(), told.clone()));
@@ -188,9 +180,24 @@ impl World {
             let (asked, told) = (scene.clone(), story.clone());
             simulation.host(admin::HOST, move || admin::run(credentials, asked.clone(), told.clone()));
         }
-        let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
-        let mut world =
-            Self { scene, machines, story, links, crowd, patient, syncers, counter, witness, orders, simulation, stops, down, vacant };
+        let mut world = Self {
+            scene,
+            machines,
+            story,
+            crowd,
+            activities,
+            orders,
+            simulation,
+            stops,
+            links: Links::default(),
+            broken: None,
+            hosts_of_nodes: BTreeMap::new(),
+            down: BTreeMap::new(),
+            vacant: BTreeSet::new(),
+            is_broken_down: false,
+            failed_disks: BTreeSet::new(),
+            ends: Vec::new(),
+        };
         if let Some(regions) = &world.scene.regions {
             world.links.set(links::PERMANENT, regions.distances());
             world.apply_links();
@@ -200,6 +207,11 @@ impl World {
             world.vacate(machine);
         }
         world
+    }
+
+    /// Adds a host.
+    pub(super) fn host<F: Future<Output = turmoil::Result> + 'static>(&mut self, name: &str, run: impl Fn() -> F + 'static) {
+        self.simulation.host(name, run);
     }
 
     /// Simulated time since the beginning.
@@ -218,8 +230,10 @@ impl World {
             net::set_refusing(&host, false);
             self.simulation.bounce(host.as_str());
         }
-        self.simulation.step().map_err(|error| anyhow!("the simulation failed at {now:?}: {error}"))?;
+        let stepped = catch_unwind(AssertUnwindSafe(|| self.simulation.step())).map_err(|_| anyhow!("a host panicked at {now:?}"))?;
+        stepped.map_err(|error| anyhow!("the simulation failed at {now:?}: {error}"))?;
         for (machine, why) in self.story.take_ended() {
+            self.record_end(machine, &why)?;
             // Everything that a node has written to files survives its end. A disk that failed works again.
             net::set_refusing(&net::host(machine), true);
             self.take_down(&net::host(machine), Some(now + RESTARTS_AFTER));
@@ -228,10 +242,27 @@ impl World {
                 self.follow_advice(machine, &why);
             }
         }
-        let period = |time: Duration| time.as_secs() / LOOKS_EVERY.as_secs();
-        if self.scene.members.is_some() && secure::credentials().is_some() && period(now) != period(self.elapsed()) {
+        let is_time = |every: Duration| now.as_millis().is_multiple_of(every.as_millis());
+        if self.scene.members.is_some() && secure::credentials().is_some() && is_time(LOOKS_EVERY) {
             self.stop_untrusted()?;
         }
+        if is_time(SHOWS_EVERY) && !restore::has_begun() {
+            self.show_record()?;
+        }
+        if is_time(activities::LOOK_EVERY) && !restore::has_begun() && self.story.look(|told| told.faults_began.is_some()) {
+            self.activities.iter().try_for_each(|activity| activity.look(self))?;
+        }
+        Ok(())
+    }
+
+    /// Tells the clients what the cluster has recorded, and notes the hosts of new nodes.
+    fn show_record(&mut self) -> anyhow::Result<()> {
+        self.hosts_of_nodes.extend(self.machines.values().filter_map(|machine| Some((machine.node()?, net::host(machine.number)))));
+        let Some(cluster) = self.record()? else { return Ok(()) };
+        self.story.change(|told| {
+            told.has_newest_format |= cluster.format == Format::NEWEST;
+            told.groups = cluster.groups().map(|(group, _)| cluster.shards_of(group).collect()).collect();
+        });
         Ok(())
     }
 
@@ -250,6 +281,7 @@ impl World {
             })
             .collect();
         for number in untrusted {
+            self.story.incident("kill", &net::host(number));
             net::set_refusing(&net::host(number), true);
             self.take_down(&net::host(number), Some(self.elapsed() + RESTARTS_AFTER));
             self.disk(number).crash_keeping(KEEPS_ALL);
@@ -299,6 +331,23 @@ impl World {
         self.machines.values().filter(|machine| !self.vacant.contains(&machine.number))
     }
 
+    /// The machines that have a node, without the one that stays broken.
+    pub(super) fn living(&self) -> impl Iterator<Item = &Machine> {
+        self.inhabited().filter(|machine| Some(machine.number) != self.broken)
+    }
+
+    /// Keeps the broken machine, which is down, from starting while it is broken.
+    fn keep_broken_down(&mut self) {
+        self.is_broken_down = true;
+        self.down.extend(self.broken.map(|machine| (net::host(machine), None)));
+    }
+
+    /// Lets all writes to a disk fail until its node has ended.
+    fn fail_disk(&mut self, machine: u64) {
+        self.disk(machine).fail_writes();
+        self.failed_disks.insert(net::host(machine));
+    }
+
     /// The machine of a node; None if no machine has it.
     pub(super) fn machine_of(&self, node: NodeId) -> Option<u64> {
         self.inhabited().find(|machine| machine.node() == Some(node)).map(|machine| machine.number)
@@ -308,7 +357,7 @@ impl World {
     /// before the cluster is registered.
     pub(super) fn record(&self) -> anyhow::Result<Option<Arc<ClusterInfo>>> {
         let Some(disk) = harvest::furthest(self, 0)? else { return Ok(None) };
-        Ok(SystemStore::open(disk)?.cluster())
+        Ok(SystemStore::stored_cluster(&*disk)?)
     }
 
     /// True if the host is running.
@@ -320,6 +369,7 @@ impl World {
     /// [`World::bring_back`].
     pub(super) fn take_down(&mut self, host: &str, back: Option<Duration>) {
         self.simulation.crash(host);
+        self.failed_disks.remove(host);
         self.down.insert(host.to_owned(), back);
     }
 
@@ -330,8 +380,9 @@ impl World {
 
     /// Starts a host that is down at the given time, unless it is a machine without a node.
     pub(super) fn bring_back_at(&mut self, host: &str, at: Duration) {
-        let is_vacant = self.vacant.iter().any(|machine| net::host(*machine) == host);
-        if let Some(back) = self.down.get_mut(host).filter(|_| !is_vacant) {
+        let stays_down =
+            self.vacant.iter().chain(self.broken.iter().filter(|_| self.is_broken_down)).any(|machine| net::host(*machine) == host);
+        if let Some(back) = self.down.get_mut(host).filter(|_| !stays_down) {
             *back = Some(at);
         }
     }

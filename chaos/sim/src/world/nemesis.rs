@@ -11,11 +11,11 @@ use crate::{
     features::{
         addresses,
         changes::Changes,
-        sickness,
+        minority, sickness,
         splits::{self, Splits},
     },
     harvest,
-    plan::{CLOCK_JUMP, FaultKind, Planned, Target},
+    plan::{CLOCK_JUMP, CUE_WITHIN, FaultKind, Planned, Target},
     scene,
 };
 
@@ -25,6 +25,10 @@ pub(crate) struct Nemesis {
     began: Duration,
     coming: Vec<Planned>,
     in_force: BTreeMap<u64, InForce>,
+    /// The crashes that wait for a cue.
+    cued: Vec<Planned>,
+    /// The fault that stays, while it waits until the cluster can do without a node.
+    stays: Option<Planned>,
     changes: Changes,
     /// The splits of groups, and the crashes that wait for them.
     pub(crate) splits: Splits,
@@ -53,7 +57,15 @@ impl Nemesis {
         let chosen = |fault: &&Planned| only.is_none_or(|only| only.contains(&fault.id));
         let mut coming: Vec<Planned> = world.scene.faults.iter().filter(chosen).cloned().collect();
         coming.sort_by_key(|fault| std::cmp::Reverse((fault.at, fault.id)));
-        Self { began: world.elapsed(), coming, in_force: BTreeMap::new(), changes: Changes::default(), splits: Splits::default() }
+        Self {
+            began: world.elapsed(),
+            coming,
+            in_force: BTreeMap::new(),
+            cued: Vec::new(),
+            stays: None,
+            changes: Changes::default(),
+            splits: Splits::default(),
+        }
     }
 
     /// Ends and begins all faults that are due.
@@ -65,6 +77,8 @@ impl Nemesis {
         while self.coming.last().is_some_and(|next| self.began + next.at <= now) {
             match self.coming.pop() {
                 Some(next @ Planned { what: FaultKind::InSplit(_), .. }) => self.splits.expect(next),
+                Some(next @ Planned { what: FaultKind::OnCue { .. }, .. }) => self.cued.push(next),
+                Some(next @ Planned { what: FaultKind::StaysBroken { .. }, .. }) => self.stays = Some(next),
                 Some(next) => self.begin(world, &next),
                 None => {}
             }
@@ -72,17 +86,50 @@ impl Nemesis {
         for crash in self.splits.look(world)? {
             self.begin(world, &crash);
         }
+        self.follow_cue(world);
         self.changes.look(world);
+        if now.subsec_millis() == 0 {
+            self.break_minority(world)?;
+        }
         Ok(())
     }
 
-    /// Ends all faults, drops those that have not begun, and starts every host that is down.
+    /// Turns a crash that has got its cue, or has waited long enough, into an ordinary one.
+    fn follow_cue(&mut self, world: &World) {
+        let (cue, now) = (world.story.take_cue(), world.elapsed() - self.began);
+        let Some(&Planned { id, at, lasts, what: FaultKind::OnCue { delay, loses_power, otherwise } }) = self.cued.last() else { return };
+        let Some(target) = cue.or((now >= at + CUE_WITHIN).then_some(otherwise)) else { return };
+        self.cued.pop();
+        let what = if loses_power { FaultKind::PowerLoss(target, 0) } else { FaultKind::Kill(target) };
+        self.coming.push(Planned { id, at: now + delay, lasts, what });
+        self.coming.sort_by_key(|fault| std::cmp::Reverse((fault.at, fault.id)));
+    }
+
+    /// Begins the fault that stays, if it is due and possible. Returns true if it has begun now.
+    pub(crate) fn break_minority(&mut self, world: &mut World) -> anyhow::Result<bool> {
+        let begins = self.stays.is_some() && !self.changes.has_drains() && minority::can_begin(world)?;
+        if let Some(fault) = self.stays.take_if(|_| begins) {
+            self.begin(world, &Planned { lasts: Duration::MAX, ..fault });
+        }
+        Ok(begins)
+    }
+
+    /// Ends the fault that has stayed.
+    pub(crate) fn heal_minority(&mut self, world: &mut World) {
+        world.broken = None;
+        self.in_force.values_mut().for_each(|fault| fault.until = Duration::ZERO);
+        self.heal(world);
+    }
+
+    /// Ends all faults but the one that stays, drops those that have not begun, and starts every host that is down.
     pub(crate) fn heal(&mut self, world: &mut World) {
         self.coming.clear();
         for unused in self.splits.unused() {
             self.begin(world, &unused);
         }
-        while let Some((id, kind)) = self.in_force.iter().next().map(|(id, fault)| (*id, fault.kind)) {
+        while let Some((id, kind)) =
+            self.in_force.iter().find(|(_, fault)| fault.until < Duration::MAX).map(|(id, fault)| (*id, fault.kind))
+        {
             self.end(world, id, kind);
         }
         for host in world.scene.hosts() {
@@ -129,7 +176,7 @@ impl Nemesis {
                 };
                 let led_shards = targets.iter().flat_map(led).collect();
                 tell(world, planned.id, kind, targets.clone(), FaultPhase::Installed, led_shards, format!("{:?}", planned.what));
-                let until = world.elapsed() + planned.lasts;
+                let until = world.elapsed().saturating_add(planned.lasts);
                 self.in_force.insert(planned.id, InForce { until, kind, targets, down });
             }
         }
@@ -177,7 +224,7 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
             if !world.is_up(&net::host(node)) {
                 return Begun::Not("it is down".to_owned());
             }
-            world.disk(node).fail_writes();
+            world.fail_disk(node);
             Begun::Lasting(vec![net::host(node)], Vec::new())
         }
         FaultKind::ClockOffset(node, offset_ms) => {
@@ -257,6 +304,18 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
         FaultKind::Addresses(change) => change.begin(world, resolve),
         FaultKind::Storage(trouble) => trouble.begin(world, planned),
         FaultKind::InSplit(_) => Begun::Not("no split has met it".to_owned()),
+        FaultKind::OnCue { .. } => Begun::Not("it has had no cue".to_owned()),
+        FaultKind::StaysBroken { node, is_dead } => {
+            let node = resolve(node);
+            let host = net::host(node);
+            world.broken = Some(node);
+            if !is_dead {
+                return around(world, planned.id, &host, &machines.map(net::host).collect::<Vec<_>>(), Effect::Cut);
+            }
+            lose(world, &[node], KEEPS_ALL);
+            world.keep_broken_down();
+            Begun::Lasting(vec![host.clone()], vec![host])
+        }
     }
 }
 

@@ -136,6 +136,9 @@ pub(crate) fn node_of(disk: &MemoryDisk) -> Option<NodeId> {
 /// The token that stops the running node of each machine.
 pub(crate) type Stops = Arc<Mutex<BTreeMap<u64, CancellationToken>>>;
 
+/// The reason of an end without an error.
+pub(crate) const IN_ORDER: &str = "stopped in order";
+
 /// Runs a node until it ends, and records the reason.
 pub(crate) async fn run(machine: Machine, config: Config, replication: Options, stops: Stops, story: Story) -> turmoil::Result {
     let stop = CancellationToken::new();
@@ -143,7 +146,8 @@ pub(crate) async fn run(machine: Machine, config: Config, replication: Options, 
     story.note(format_args!("node-{} starts", machine.number));
     let (config, trust) = secure::open(&secure::data_folder(machine.number), config)?;
     let platform = Platform {
-        disk: machine.disk(),
+        outside: Some(Arc::new(super::service::Service::new(&machine, &story))),
+        disk: Arc::new(super::removals::WatchedDisk { disk: machine.disk(), story: story.clone() }),
         clock: Arc::new(machine.clock),
         net: Arc::new(SimulatedPeers::new(config.peers.clone(), trust.clone())),
         listener: Arc::new(SimulatedPort::bind(trust.clone()).await?),
@@ -155,6 +159,6 @@ pub(crate) async fn run(machine: Machine, config: Config, replication: Options, 
         replication,
     };
     let ended = node::run_on(platform, config, Readiness::default(), node::HttpParts::default(), stop).await;
-    story.node_ended(machine.number, ended.map_or_else(|error| with_causes(&error), |()| "stopped in order".to_owned()));
+    story.node_ended(machine.number, ended.map_or_else(|error| with_causes(&error), |()| IN_ORDER.to_owned()));
     Ok(())
 }
