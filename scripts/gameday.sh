@@ -62,8 +62,8 @@ old_clients() { # uses the command line and the worker of each release
 
 case ${1:-short} in
 short)
-    day leader-kill --seed 1 --runs 80 --rate 10 --mix small
-    day worker-kill --seed 2 --runs 60 --rate 10 --mix small
+    day leader-kill --seed 1 --runs 80 --rate 5 --mix small
+    day worker-kill --seed 2 --runs 60 --rate 5 --mix small
     ;;
 long)
     shift

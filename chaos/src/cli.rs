@@ -64,6 +64,7 @@ enum Verb {
     Clock(disk::verb::ClockArgs),
     /// Drives a running cluster with random workflows, and records the outcomes
     Workload(load::verb::Args),
+    Services(load::services::Args),
     Fill(load::fill::Args),
     Bench(load::bench::Args),
     /// Executes the tasks of a workload, and records every execution in a ledger
@@ -93,6 +94,7 @@ pub fn main() -> ExitCode {
         Verb::Disk(args) => disk::verb::disk(&args),
         Verb::Clock(args) => disk::verb::clock(&args),
         Verb::Workload(args) => wait_for(load::verb::run(args)),
+        Verb::Services(args) => wait_for(load::services::run(args)),
         Verb::Fill(args) => wait_for(load::fill::run(args)),
         Verb::Bench(args) => wait_for(load::bench::run(args)),
         Verb::Worker(args) => wait_for(load::worker::run(args)),

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `operations`, `operations.<call>`, `operations.<call>.<ok, fail or info>` | calls of clients |
 //! | `failed_calls` | calls that got no answer, or were refused although nothing in their run forbade them |
-//! | `faults`, `faults.on_leader`, `faults.<kind>`, `faults.<kind>.on_leader` | faults that were installed, and those that hit the leader of a shard |
+//! | `faults`, `faults.on_leader`, `faults.<kind>`, `faults.<kind>.on_leader` | faults that hit work, and those of them that hit the leader of a shard |
+//! | `faults.idle`, `faults.<kind>.idle` | faults that hit no work: no attempt was open while they were in force or, for faults of workers, none of these workers. They count nowhere else |
 //! | `runs`, `runs.<status>`, `steps`, `attempts`, `attempts.<outcome>` | recorded runs, steps and attempts |
 //! | `executions` | attempts that workers began |
 //! | `lease_expiries` | attempts that were abandoned because their worker was lost |
@@ -107,17 +108,7 @@ impl Coverage {
 
     fn operations(&mut self, joined: &Joined<'_>) {
         for operation in &joined.evidence.operations {
-            let call = match operation.call {
-                Call::Start { .. } => "start",
-                Call::Signal { .. } => "signal",
-                Call::Approve { .. } => "approve",
-                Call::Cancel { .. } => "cancel",
-                Call::Terminate { .. } => "terminate",
-                Call::Pause { .. } => "pause",
-                Call::Resume { .. } => "resume",
-                Call::Get { .. } => "get",
-                Call::Complete { .. } => "complete",
-            };
+            let call = operation.call.kind();
             let ending = match operation.ending {
                 Some(Ending::Ok(_)) => "ok",
                 Some(Ending::Fail { .. }) => "fail",
@@ -141,16 +132,22 @@ impl Coverage {
     }
 
     fn faults(&mut self, joined: &Joined<'_>) {
-        let leases = open_leases(joined);
-        for fault in joined.evidence.faults.iter().filter(|fault| fault.phase == FaultPhase::Installed) {
+        let leases = leases(joined);
+        for window in joined.windows.iter().filter(|window| window.fault.phase == FaultPhase::Installed) {
+            let fault = window.fault;
+            if !leases.iter().any(|lease| lease.is_hit_by(window)) {
+                self.add("faults.idle", 1);
+                self.add(format!("faults.{}.idle", fault.kind), 1);
+                continue;
+            }
             let on_leader = !fault.led_shards.is_empty();
             self.add("faults", 1);
             self.add(format!("faults.{}", fault.kind), 1);
             self.add("faults.on_leader", u64::from(on_leader));
             self.add(format!("faults.{}.on_leader", fault.kind), u64::from(on_leader));
             let at = signed(fault.at_us);
-            let held = |shard: &u32| leases.get(shard).is_some_and(|leases| leases.iter().any(|(from, to)| *from <= at && at < *to));
-            self.add("leader_changes_with_open_leases", u64::from(fault.led_shards.iter().any(held)));
+            let held = |lease: &Lease<'_>| lease.from_us <= at && at < lease.to_us && fault.led_shards.contains(&lease.shard);
+            self.add("leader_changes_with_open_leases", u64::from(leases.iter().any(held)));
             let says = |words: &[&str]| u64::from(words.iter().any(|word| fault.kind.contains(word)));
             self.add("snapshot_installs", says(&["snapshot"]));
             self.add("membership_changes", says(&["member", "join", "leave", "remove", "replace", "wipe"]));
@@ -267,14 +264,33 @@ fn has_failed(operation: &Operation) -> bool {
     }
 }
 
-/// The periods in which leases were held, by shard.
-fn open_leases(joined: &Joined<'_>) -> BTreeMap<u32, Vec<(i64, i64)>> {
-    let mut leases: BTreeMap<u32, Vec<(i64, i64)>> = BTreeMap::new();
+/// The period in which a worker held an attempt.
+struct Lease<'e> {
+    shard: u32,
+    worker: &'e str,
+    from_us: i64,
+    to_us: i64,
+}
+
+impl Lease<'_> {
+    fn is_hit_by(&self, window: &Window<'_>) -> bool {
+        // A fault without an end is a single event, such as a restart.
+        let to_us = if window.to_us == i64::MAX { window.from_us } else { window.to_us };
+        let is_concerned = !window.fault.kind.starts_with("worker-") || window.fault.targets.iter().any(|target| target == self.worker);
+        is_concerned && self.from_us <= to_us && window.from_us < self.to_us
+    }
+}
+
+fn leases<'e>(joined: &Joined<'e>) -> Vec<Lease<'e>> {
+    let mut leases = Vec::new();
     for run in joined.runs.values() {
         for attempt in run.steps.values().flat_map(|view| &view.attempts) {
-            let from = joined.clock.at_us(attempt.leased);
-            let to = attempt.ended.map_or(i64::MAX, |ended| joined.clock.at_us(ended));
-            leases.entry(run.shard).or_default().push((from, to));
+            leases.push(Lease {
+                shard: run.shard,
+                worker: attempt.leased.worker.split('/').next().unwrap_or_default(),
+                from_us: joined.clock.at_us(attempt.leased),
+                to_us: attempt.ended.map_or(i64::MAX, |ended| joined.clock.at_us(ended)),
+            });
         }
     }
     leases

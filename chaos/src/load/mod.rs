@@ -1,10 +1,12 @@
 //! The commands that put load on a real cluster.
 //!
 //! [`verb`] drives it with the workloads of [`quorus_workload`], and [`worker`] executes their tasks. [`fill`] starts runs that only give
-//! shards more data, and [`mod@bench`] runs that measure the cluster.
+//! shards more data, and [`mod@bench`] runs that measure the cluster. [`services`] tries each node at the end.
 
+mod availability;
 pub mod bench;
 pub mod fill;
+pub mod services;
 pub mod verb;
 pub mod worker;
 

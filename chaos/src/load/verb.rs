@@ -22,6 +22,7 @@ use quorus_workload::{
     recorder::Recorder,
     runs::{self, Load},
     site::{Clock, RealSite, Site},
+    steady::Steady,
     tasks::{self, LedgerWriter},
     verify,
 };
@@ -57,11 +58,15 @@ pub struct Args {
     #[arg(long, default_value_t = 2)]
     pub workers: u32,
     /// Number of tasks that a worker executes concurrently
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = super::worker::SLOTS)]
     pub concurrency: usize,
     /// Number of workers that break the protocol on purpose
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     pub misbehaving: u32,
+    /// Also keeps at least this many tasks running until standard input ends. If the starts take two leases, as many
+    /// tasks last three leases
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    pub steady: Option<u64>,
     /// Queue of the tasks
     #[arg(long, default_value = tasks::QUEUE)]
     pub queue: String,
@@ -114,7 +119,12 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(folder) = &args.wfformat {
         imported::add(&mut catalogue, imported::read(folder, &args.queue)?);
     }
-    let runs = runs::draw(&catalogue, &mix, args.seed, args.runs, args.load());
+    let mut runs = runs::draw(&catalogue, &mix, args.seed, args.runs, args.load());
+    if let Some(rate) = args.rate {
+        runs::keep_rate(&mut runs, rate);
+    }
+    let add = |tasks| Steady::add(&mut catalogue, &mut runs, args.seed, &args.queue, tasks, setup.lease_ms, end_of_input());
+    let steady = args.steady.map(add).transpose()?;
     let site: Arc<dyn Site> = Arc::new(RealSite::new(&args.endpoints)?);
     let recorder = Recorder::new(clock.clone());
     let ledger_path = folder.file("ledger.jsonl");
@@ -124,10 +134,13 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     start_workers(&args, &site, &recorder, &ledger, &clock, &stop, &mut workers)?;
     let progress = Arc::new(Progress::default());
     let bar = show(&progress, args.runs);
-    let settings = DriverSettings { load: args.load(), run_patience: Duration::from_secs(args.patience), ..DriverSettings::default() };
+    let settings =
+        DriverSettings { load: args.load(), run_patience: Duration::from_secs(args.patience), steady, ..DriverSettings::default() };
     let catalogue = Arc::new(catalogue);
     let drive = driver::drive(site, recorder.clone(), catalogue.clone(), runs.clone(), args.seed, settings, progress);
+    let mut probes = Vec::new();
     let driven = tokio::select! {
+        failed = super::availability::measure(&args.endpoints, setup.lease_ms, &mut probes) => failed.map(|()| None),
         driven = drive => driven.map(Some),
         told = told_to_end() => told.map(|()| None),
     };
@@ -147,6 +160,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         shapes: catalogue.shapes(),
         operations: recorder.operations(),
         ledger,
+        probes,
         harness_errors: recorder.harness_errors(),
         ..Evidence::default()
     };
@@ -155,6 +169,18 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     // compared with the predictions.
     let compared = driven?.map(|driven| verify::against_predictions(&catalogue, &runs, &driven)).unwrap_or_default();
     report(&args, &evidence, &compared)
+}
+
+/// A token that is cancelled when standard input ends.
+fn end_of_input() -> CancellationToken {
+    let ended = CancellationToken::new();
+    let guard = ended.clone().drop_guard();
+    // A blocking task of tokio would keep the process from ending.
+    std::thread::spawn(move || {
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        drop(guard);
+    });
+    ended
 }
 
 /// Waits for Ctrl-C or SIGTERM.

@@ -9,6 +9,9 @@ use quorus_workload::{
     tasks::{self, LedgerWriter},
 };
 
+/// How many tasks a worker executes concurrently by default.
+pub const SLOTS: usize = 16;
+
 /// Executes the tasks of a workload, and records every execution in a ledger
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
@@ -19,7 +22,7 @@ pub struct Args {
     #[arg(long, default_value = tasks::QUEUE)]
     pub queue: String,
     /// Number of tasks that the worker executes concurrently
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = SLOTS)]
     pub concurrency: usize,
     /// Path of the ledger. Each line is on disk before the task continues
     #[arg(long, value_name = "FILE")]

@@ -46,7 +46,7 @@ pub struct Judged {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Invariant {
-    /// `I1` to `I18`.
+    /// Such as `I7`.
     pub id: String,
     /// The invariant in a few words.
     pub title: String,
@@ -56,6 +56,8 @@ pub struct Invariant {
     pub reason: String,
     /// How many facts were examined.
     pub checked: u64,
+    /// How many facts were excused, by cause.
+    pub excused: std::collections::BTreeMap<String, u64>,
     /// How many violations there are.
     pub violated: u64,
     /// The first violations.

@@ -80,7 +80,10 @@ impl Page<'_> {
         let replicas = evidence.replicas.iter().filter(|replica| replica.shard > 0).count();
         let faults = self.series.bands.iter().filter(|band| band.state == "in force").count();
         let longest = self.series.gaps.first().map_or_else(|| "–".to_owned(), |gap| span(gap.to_us - gap.from_us));
+        let invariants = || material.judged.iter().flat_map(|judged| &judged.invariants);
         let facts = [
+            (number(invariants().map(|one| one.checked).sum()), "facts checked"),
+            (number(invariants().flat_map(|one| one.excused.values()).sum()), "facts excused"),
             (number(evidence.operations.len() as u64), "calls of clients"),
             (number(self.runs.total as u64), "runs"),
             (number(begun as u64), "attempts begun by workers"),

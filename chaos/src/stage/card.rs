@@ -14,6 +14,8 @@ pub const STAGE_CARD: &str = "stage.json";
 pub const SOCKET: &str = "control.sock";
 /// Name of the file with the record of faults in the stage's folder.
 pub const NEMESIS: &str = "nemesis.jsonl";
+/// Name of the file in the stage's folder that records the processes which ended by themselves.
+pub const ENDS: &str = "ends.jsonl";
 
 /// The content of `stage.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

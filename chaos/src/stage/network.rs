@@ -30,7 +30,7 @@ const SWITCH: &str = "switch";
 /// Name of the node's end of its cable.
 const UPLINK: &str = "uplink";
 /// Address of the bridge, at which nodes reach the proxies.
-const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
+pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
 /// How long the kernel may take to start a process in a new namespace.
 const PATIENCE: Duration = Duration::from_secs(5);
 

@@ -10,13 +10,16 @@ use quorus_chaos_base::{process::Programs, workers::WorkerProgram};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    network::Network,
+    network::{GATEWAY, Network},
     regions::{Places, REGION},
 };
 
 /// Default flags of the nodes that differ from a production cluster. Test clients approve steps
 /// under names that nobody verifies, and steps call HTTP stubs on this machine.
-const FLAG_DEFAULTS: [[&str; 2]; 2] = [["--unverified-approvals", "allow"], ["--http-allow-private", "127.0.0.0/8,::1/128"]];
+fn flag_defaults(this_machine: &str) -> [[&str; 2]; 2] {
+    [["--unverified-approvals", "allow"], ["--http-allow-private", this_machine]]
+}
+
 /// The default timing of nodes that stand in regions.
 const REGIONS_PROFILE: [&str; 2] = ["--raft-profile", "region"];
 
@@ -97,7 +100,12 @@ impl Plan {
         let is_given =
             |name: &str| self.flags.iter().any(|flag| flag == name || flag.strip_prefix(name).is_some_and(|rest| rest.starts_with('=')));
         let of_regions = (!self.places.is_empty()).then_some(REGIONS_PROFILE);
-        let defaults = FLAG_DEFAULTS.into_iter().chain(of_regions).filter(|[name, _]| !is_given(name)).flatten().map(str::to_owned);
+        let this_machine = match self.network {
+            Network::Loopback => "127.0.0.0/8,::1/128".to_owned(),
+            Network::Namespaces => format!("{GATEWAY}/32"),
+        };
+        let defaults =
+            flag_defaults(&this_machine).into_iter().chain(of_regions).filter(|[name, _]| !is_given(name)).flatten().map(str::to_owned);
         defaults.chain(self.flags.iter().cloned()).collect()
     }
 }

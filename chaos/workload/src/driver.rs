@@ -3,8 +3,8 @@
 //!
 //! Each run has a conductor, a task with a client of its own. Under a closed load, each client has
 //! one run at a time. Readers are additional clients that read any runs. The driver returns when
-//! every accepted run has ended or needs attention. A run that takes too long is an error of the
-//! test runner, which makes the verdict unknown.
+//! every accepted run has ended or needs attention. It gives up a run that takes too long, and says so.
+//! The checker judges whether that run is stuck.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +32,8 @@ use super::{
     recorder::Recorder,
     runs::{Act, Load, RunPlan},
     site::Site,
-    wire::{Patience, WireClient, answer_of},
+    steady::Steady,
+    wire::{Patience, WireClient, answer_of, is_undecided},
 };
 
 /// The largest answer that a client accepts. Runs with many steps have large answers.
@@ -53,6 +54,8 @@ pub struct DriverSettings {
     pub readers: u32,
     /// Fraction of the reads that accept a stale answer.
     pub stale: f64,
+    /// Runs that are started beside the planned ones.
+    pub steady: Option<Steady>,
 }
 
 impl Default for DriverSettings {
@@ -64,6 +67,7 @@ impl Default for DriverSettings {
             look_ms: (300, 1_500),
             readers: 2,
             stale: 0.1,
+            steady: None,
         }
     }
 }
@@ -135,8 +139,11 @@ async fn apply_one(site: &dyn Site, name: &str, text: &str) -> anyhow::Result<u6
     // Applying the same workflow twice changes nothing, so this is repeated until a node answers.
     for number in 0..40 {
         let channel = site.channel(number % site.nodes())?;
-        let answer =
-            tokio::time::timeout(Duration::from_secs(10), WorkflowServiceClient::new(channel).apply_workflow(request.clone())).await;
+        let answer = tokio::time::timeout(
+            Duration::from_secs(10),
+            WorkflowServiceClient::new(channel).apply_workflow(crate::site::request(request.clone(), site.key())),
+        )
+        .await;
         match answer {
             Ok(Ok(answer)) => return Ok(answer.into_inner().revision),
             Ok(Err(status)) if status.code() == tonic::Code::InvalidArgument => {
@@ -160,7 +167,9 @@ async fn apply_policy(site: &dyn Site, text: &str) -> anyhow::Result<()> {
     let mut last = String::new();
     for number in 0..40 {
         let mut client = PolicyServiceClient::new(site.channel(number % site.nodes())?);
-        last = match tokio::time::timeout(Duration::from_secs(10), client.apply_policy(request.clone())).await {
+        last = match tokio::time::timeout(Duration::from_secs(10), client.apply_policy(crate::site::request(request.clone(), site.key())))
+            .await
+        {
             Ok(Ok(answer)) => match answer.into_inner().warnings.pop() {
                 Some(warning) => warning.message,
                 None => return Ok(()),
@@ -233,6 +242,15 @@ async fn conduct_all(shared: &Arc<Shared>, runs: Vec<RunPlan>, revision: u64) {
             }
         }
     }
+    if let Some(steady) = &shared.settings.steady {
+        let start = |run: RunPlan| {
+            let shared = shared.clone();
+            conductors.spawn(async move {
+                conduct(&shared, shared.client("steady", run.number), &run, revision).await;
+            });
+        };
+        steady.start_each(start).await;
+    }
     while let Some(ended) = conductors.join_next().await {
         if let Err(error) = ended {
             shared.recorder.harness_error(format!("a conductor broke down: {error}"));
@@ -242,25 +260,31 @@ async fn conduct_all(shared: &Arc<Shared>, runs: Vec<RunPlan>, revision: u64) {
 
 /// Starts a run and attends to it until it ends. Returns the client for the next run.
 async fn conduct(shared: &Shared, mut client: WireClient, run: &RunPlan, revision: u64) -> WireClient {
-    let started = start(&mut client, run, revision).await;
-    let mut accepted = false;
+    let deadline = Instant::now() + shared.settings.run_patience;
+    let mut started = start(&mut client, run, revision).await;
+    // A start without an answer may arrive at any time, and nobody would send the signals of its run.
+    let is_in_doubt = matches!(started, Err(Ending::Info { .. }));
+    while is_in_doubt && started.as_ref().is_err_and(is_undecided) && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(shared.settings.look_ms.1)).await;
+        started = start(&mut client, run, revision).await;
+    }
     match started {
         Ok(answer) => {
-            accepted = true;
             shared.progress.accepted.fetch_add(1, Ordering::Relaxed);
             answer.run.into_iter().for_each(|run| shared.saw(run));
         }
-        Err(Ending::Fail { reason }) => {
+        Err(ending) => {
             shared.progress.refused.fetch_add(1, Ordering::Relaxed);
-            note_refusal(shared, run, &reason);
+            // Only a lack of room may make the workload smaller than planned.
+            if is_in_doubt || !is_undecided(&ending) {
+                shared.recorder.harness_error(format!("the start of {} failed: {ending:?}", run.run_id));
+            }
             return client;
         }
-        // The outcome of the start is not known, so the run may exist and is attended to.
-        Err(_) => _ = shared.progress.refused.fetch_add(1, Ordering::Relaxed),
     }
     let began = Instant::now();
     let mut acts = run.acts.iter().peekable();
-    let (mut approvals, mut owed) = (0_u32, Owed::default());
+    let (mut approvals, mut owed, mut may_pause_late) = (0_u32, Owed::default(), false);
     loop {
         let (low, high) = shared.settings.look_ms;
         let pause = Duration::from_millis(client.rng().between(low, high));
@@ -269,38 +293,31 @@ async fn conduct(shared: &Shared, mut client: WireClient, run: &RunPlan, revisio
         if let Some((_, act)) = acts.next_if(|(at, _)| began.elapsed() >= Duration::from_millis(*at)) {
             let ended = carry_out(&mut client, run, act).await;
             owed.note(act, &ended);
+            may_pause_late |= *act == Act::Pause && matches!(ended, Err(Ending::Info { .. }));
             continue;
         }
-        match look(shared, &mut client, &run.run_id, accepted).await {
-            Ok(seen) => {
-                let settled = is_final(seen.status()) || seen.status() == RunStatus::NeedsAttention;
-                if settled && !acts.clone().any(|(_, act)| *act == Act::Resume) && !owed.has_resume() {
-                    shared.progress.ended.fetch_add(1, Ordering::Relaxed);
-                    return client;
-                }
-                approve(shared, &mut client, run, &seen, &mut approvals).await;
-                for act in owed.take() {
-                    let ended = carry_out(&mut client, run, &act).await;
-                    owed.note(&act, &ended);
-                }
+        if let Ok(seen) = look(shared, &mut client, &run.run_id).await {
+            let settled = is_final(seen.status()) || seen.status() == RunStatus::NeedsAttention;
+            let will_resume = acts.clone().any(|(_, act)| *act == Act::Resume) || owed.has_resume();
+            // A pause without an answer may have arrived after its resume.
+            if may_pause_late && seen.paused && !is_final(seen.status()) && !will_resume {
+                let ended = carry_out(&mut client, run, &Act::Resume).await;
+                owed.note(&Act::Resume, &ended);
+            } else if settled && !will_resume {
+                shared.progress.ended.fetch_add(1, Ordering::Relaxed);
+                return client;
             }
-            // No start of this run was accepted, so it does not exist.
-            Err(Ending::Fail { .. }) if !accepted => return client,
-            Err(_) => {}
+            approve(shared, &mut client, run, &seen, &mut approvals).await;
+            for act in owed.take() {
+                let ended = carry_out(&mut client, run, &act).await;
+                owed.note(&act, &ended);
+            }
         }
         if began.elapsed() > shared.settings.run_patience {
             let what = format!("run {} of {} has not ended {:?} after its start", run.run_id, run.workflow, shared.settings.run_patience);
             shared.recorder.harness_error(what);
             return client;
         }
-    }
-}
-
-/// Reports the refusal of a start as an error of the test runner, unless the cluster was
-/// overloaded: a missing run makes the workload smaller than planned.
-fn note_refusal(shared: &Shared, run: &RunPlan, reason: &str) {
-    if reason != "ResourceExhausted" && !reason.contains("OVERLOAD") {
-        shared.recorder.harness_error(format!("the start of {} was refused: {reason}", run.run_id));
     }
 }
 
@@ -329,8 +346,8 @@ async fn start(client: &mut WireClient, run: &RunPlan, revision: u64) -> Result<
     client.call(call, request, op, |answer| answer_of(answer.run.as_ref())).await
 }
 
-async fn look(shared: &Shared, client: &mut WireClient, run_id: &str, may_be_stale: bool) -> Result<v1::Run, Ending> {
-    let stale = may_be_stale && client.rng().chance(shared.settings.stale);
+async fn look(shared: &Shared, client: &mut WireClient, run_id: &str) -> Result<v1::Run, Ending> {
+    let stale = client.rng().chance(shared.settings.stale);
     let consistency = if stale { v1::Consistency::Stale } else { v1::Consistency::Linearizable };
     let consistency = consistency.into();
     let request = v1::GetRunRequest { namespace: namespace(), run_id: run_id.to_owned(), consistency, ..Default::default() };
@@ -342,7 +359,7 @@ async fn look(shared: &Shared, client: &mut WireClient, run_id: &str, may_be_sta
     let run = answer.run.unwrap_or_default();
     if stale {
         // A stale answer is recorded, but must not influence what the conductor does next.
-        return Ok(v1::Run { status: RunStatus::Unspecified.into(), steps: Vec::new(), ..run });
+        return Ok(v1::Run { status: RunStatus::Unspecified.into(), steps: Vec::new(), paused: false, ..run });
     }
     shared.saw(run.clone());
     Ok(run)
@@ -429,7 +446,7 @@ async fn read(shared: Arc<Shared>, number: u64, over: CancellationToken) {
             seen.keys().nth_back(back).cloned()
         };
         if let Some(run_id) = run_id {
-            let _ = look(&shared, &mut client, &run_id, true).await;
+            let _ = look(&shared, &mut client, &run_id).await;
         }
     }
 }

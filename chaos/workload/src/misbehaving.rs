@@ -257,7 +257,7 @@ impl Misbehaving {
         };
         requests.send(WorkRequest { message: Some(work_request::Message::Register(register)) }).await.context("registering")?;
         let mut client = WorkerServiceClient::new(channel);
-        let mut responses = client.work(ReceiverStream::new(receiver)).await?.into_inner();
+        let mut responses = client.work(crate::site::request(ReceiverStream::new(receiver), self.site.key())).await?.into_inner();
         let registered = tokio::time::timeout(ANSWER_PATIENCE, responses.message()).await.context("registering")??;
         match registered.and_then(|response| response.message) {
             Some(work_response::Message::Registered(registered)) => {

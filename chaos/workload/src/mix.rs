@@ -79,6 +79,8 @@ pub struct Mix {
     pub denied: f64,
     /// True for workflows with templates, races, carried values and computed timeouts. They need format 5.
     pub newer: bool,
+    /// The most [steps](crate::cost::Cost) that a run has on average. With it, no run takes longer than a minute.
+    pub mean_steps_max: Option<u64>,
 }
 
 impl Mix {
@@ -121,6 +123,7 @@ impl Mix {
             pauses: 0.04,
             denied: 0.0,
             newer: false,
+            mean_steps_max: None,
         }
     }
 
@@ -162,8 +165,8 @@ impl Mix {
     /// The settings with this name on the command line.
     pub fn named(name: &str) -> Option<Self> {
         match name {
-            "small" => Some(Self::small()),
-            "default" => Some(Self::normal()),
+            "small" => Some(Self { mean_steps_max: Some(15), ..Self::small() }),
+            "default" => Some(Self { mean_steps_max: Some(40), ..Self::normal() }),
             "heavy" => Some(Self::heavy()),
             _ => None,
         }

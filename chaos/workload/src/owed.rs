@@ -4,7 +4,7 @@
 
 use quorus_check::record::Ending;
 
-use super::runs::Act;
+use super::{runs::Act, wire::is_undecided};
 
 /// The requests to send again. A signal keeps its id, so that the run receives it once.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ impl Owed {
             // progress.
             (Act::Signal { .. }, ended) => ended.is_err(),
             // A resume is refused if the run is not paused, and then need not be repeated.
-            (Act::Resume, Err(Ending::Info { .. })) => true,
+            (Act::Resume, Err(ending)) => is_undecided(ending),
             _ => false,
         };
         if again {

@@ -38,7 +38,8 @@ pub fn longest_ms(definition: &Definition, children: &Paces) -> u64 {
     body.chain(finally).fold(0, u64::saturating_add)
 }
 
-fn may_need_attention(definition: &Definition) -> bool {
+/// True if a run is held after a failure, or has a compensation that never succeeds.
+pub(super) fn may_need_attention(definition: &Definition) -> bool {
     let breaks = |step: &Step| step.undo.as_ref().is_some_and(|undo| undo.work.fail_attempts >= undo.retry.max_attempts);
     definition.hold || definition.walk().into_iter().any(|(step, _)| breaks(step))
 }
@@ -64,10 +65,15 @@ fn step_ms(step: &Step, children: &Paces) -> u64 {
     forward.saturating_add(undo)
 }
 
-fn work_ms(work: &Work, policy: Retry) -> u64 {
+/// The most attempts of an undisturbed task.
+pub(super) fn attempts(work: &Work, policy: Retry) -> u32 {
     // An item decides by itself how often its task fails, which is at most once.
     let failing = if work.by_item { 1 } else { work.fail_attempts };
-    let attempts = failing.saturating_add(1).min(policy.max_attempts).saturating_add(u32::from(work.release));
+    failing.saturating_add(1).min(policy.max_attempts).saturating_add(u32::from(work.release))
+}
+
+fn work_ms(work: &Work, policy: Retry) -> u64 {
+    let attempts = attempts(work, policy);
     work.ms.saturating_mul(u64::from(attempts)).saturating_add(pauses_ms(policy, attempts))
 }
 

@@ -9,12 +9,16 @@ use quorus_sdk::{content_digest, v1::Payload};
 use serde_json::json;
 
 use super::{
+    cost::Cost,
     mix::Mix,
     model::{Accept, Definition, Item, Kind, Need, Retry, RunOn, Step, Undo, Work},
     oracle::{self, Known},
     pace::{self, Paces},
     render, shape,
 };
+
+/// The longest undisturbed run of a mix with [`Mix::mean_steps_max`], in milliseconds.
+const RUN_MS_MAX: u64 = 60_000;
 
 /// A drawn workflow in all its forms.
 #[derive(Clone, Debug)]
@@ -65,11 +69,25 @@ impl Catalogue {
             catalogue.workflows.push(planned);
         }
         catalogue.children = catalogue.workflows.len();
-        for number in 0..mix.workflows {
-            let rng = root.fork("workflow", u64::from(number));
+        // Half of the steps are shared, so that some workflows can be large.
+        let own_steps = mix.mean_steps_max.map(|mean| mean / 2);
+        let mut shared_steps = own_steps.unwrap_or(0) * u64::from(mix.workflows);
+        for draw in 0.. {
+            let number = catalogue.startable().len();
+            if number == mix.workflows as usize {
+                break;
+            }
+            let rng = root.fork("workflow", draw);
             let definition =
                 Drawing { mix, denials: rng.fork("denials", 0), rng, ids: 0, role: Role::Root, children: &usable, paces: &paces }
                     .definition(format!("chaos-{seed:x}-{number}"));
+            if let Some(own_steps) = own_steps {
+                let steps = Cost::of(&definition, &catalogue).steps;
+                if steps > own_steps + shared_steps / 2 || pace::longest_ms(&definition, &paces) > RUN_MS_MAX {
+                    continue;
+                }
+                shared_steps = shared_steps + own_steps - steps;
+            }
             catalogue.workflows.push(Planned::new(definition, queue, &known)?);
         }
         if mix.denied > 0.0 {

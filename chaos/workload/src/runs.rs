@@ -100,6 +100,15 @@ pub fn draw(catalogue: &Catalogue, mix: &Mix, seed: u64, count: u64, load: Load)
     (0..count).map(one).collect()
 }
 
+/// Moves the starts so that they have exactly this average rate. Otherwise a few bursts could end a load before its faults.
+pub fn keep_rate(runs: &mut [RunPlan], rate: f64) {
+    let planned_ms = runs.len() as f64 * 1_000.0 / rate.max(0.001);
+    let last_ms = runs.last().map_or(1, |run| run.at_ms.max(1)) as f64;
+    for run in runs {
+        run.at_ms = (run.at_ms as f64 / last_ms * planned_ms) as u64;
+    }
+}
+
 fn acts(definition: &Definition, mix: &Mix, rng: &mut Rng) -> Vec<(u64, Act)> {
     let mut acts = Vec::new();
     for (name, times) in definition.signals() {
@@ -168,12 +177,14 @@ mod tests {
         let mix = Mix::small();
         let catalogue = Catalogue::draw(&mix, 1, "q").unwrap();
         let load = Load::Open { rate: 50.0, bursts: 0.1, burst_max: 10, pauses: 0.0, pause_ms: 0 };
-        let runs = draw(&catalogue, &mix, 1, 2_000, load);
+        let mut runs = draw(&catalogue, &mix, 1, 2_000, load);
         assert!(runs.windows(2).all(|pair| pair[0].at_ms <= pair[1].at_ms));
         // 50 arrivals per second, each with half a run of a burst on average.
         let seconds = runs.last().unwrap().at_ms as f64 / 1_000.0;
         assert!((20.0..33.0).contains(&seconds), "{seconds}");
         let together = runs.windows(2).filter(|pair| pair[0].at_ms == pair[1].at_ms).count();
         assert!(together > 200, "{together}");
+        keep_rate(&mut runs, 50.0);
+        assert_eq!(runs.last().unwrap().at_ms, 40_000);
     }
 }

@@ -9,7 +9,7 @@ pub fn shape(definition: &Definition) -> Shape {
     let mut steps = Vec::new();
     add(&definition.steps, "", "", &mut steps);
     add(&definition.finally, "", "", &mut steps);
-    Shape { workflow: definition.name.clone(), steps, predictions: Default::default() }
+    Shape { workflow: definition.name.clone(), steps, may_stay_held: super::pace::may_need_attention(definition), ..Shape::default() }
 }
 
 /// Adds the shapes of steps. `prefix` is the prefix of their paths, and `within` the group that
@@ -29,6 +29,7 @@ fn add(steps: &[Step], prefix: &str, within: &str, shapes: &mut Vec<StepShape>) 
             retry_after_ms,
             wait_ms: if let Kind::Wait { ms } = step.kind { ms } else { 0 },
             denied: matches!(&step.kind, Kind::Task(work) if work.forbidden),
+            ..StepShape::default()
         });
         if let Some(undo) = &step.undo {
             let (attempts_max, retry_after_ms) = bounds(undo.retry);

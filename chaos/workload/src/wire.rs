@@ -186,11 +186,11 @@ fn reason(error: &ApiError) -> String {
     if error.reason.is_empty() { format!("{:?}", error.code) } else { error.reason.clone() }
 }
 
-/// True if a request may succeed when it is sent again: it got no answer, or the node was overloaded.
+/// True if a request may succeed when it is sent again: it got no answer, or the node had no room for it.
 pub fn is_undecided(ending: &Ending) -> bool {
     match ending {
         Ending::Ok(_) => false,
-        Ending::Fail { reason } => reason == "ResourceExhausted" || reason.contains("OVERLOAD"),
+        Ending::Fail { reason } => ["ResourceExhausted", "OVERLOADED", "DISK_FULL"].contains(&reason.as_str()),
         Ending::Info { .. } => true,
     }
 }

@@ -229,5 +229,5 @@ def test_game_day_pods_and_volumes_are_deleted_and_the_chart_is_upgraded_under_l
     (results / "nemesis.jsonl").write_text("".join(json.dumps(fault) + "\n" for fault in faults))
     verdicts = run(chaos, "recheck", results)
     print(verdicts)
-    assert re.search("repeat no step +valid", verdicts), "no step was executed during a fault"
+    assert re.search("I5 .* valid", verdicts), "no attempt was judged"
     assert was_loaded, "the load ended before the last fault was over"

@@ -2,6 +2,7 @@
 //!
 //! - The counts meet the demands in `expects` of the setup. [`crate::coverage`] lists the names, [`crate::demand`]
 //!   their prefixes. A limit that is not kept is a violation, because it breaks a promise of the cluster.
+//!   A fault that hit no work does not count.
 //! - The test runner itself reported no error.
 //! - At least one operation succeeded.
 //!
@@ -44,7 +45,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
                 findings.look();
                 let counted = coverage.get(name);
                 if counted < *wanted {
-                    findings.unknown(format!("{name}: {counted} of {wanted} that the experiment promised"));
+                    let idle = coverage.find(&format!("{name}.idle")).map(|idle| format!(", and {idle} that hit no work"));
+                    findings.unknown(format!("{name}: {counted} of {wanted} that the experiment promised{}", idle.unwrap_or_default()));
                 }
                 continue;
             }
@@ -92,6 +94,24 @@ mod tests {
             more.setup.expects.insert(name.to_owned(), 1_000);
             assert_eq!(judge(&more).verdict, Verdict::Unknown, "{name}");
         }
+    }
+
+    #[test]
+    fn a_fault_that_hit_no_work_does_not_count() {
+        let mut scene = Scene::new();
+        let run = scene.start("r", "w");
+        scene.leader_fault("kill", "node-1", 1_000);
+        scene.pass(2_000);
+        scene.lease(&run, "a");
+        scene.fault("worker-kill", "worker-2", 1_000);
+        scene.fault("worker-cut", "worker-1", 1_000);
+        scene.finish(&run, "a");
+        scene.succeed(&run);
+        let mut evidence = scene.evidence();
+        let coverage = judge(&evidence).coverage;
+        assert_eq!(["kill", "worker-kill", "worker-cut", "faults", "faults.idle"].map(|name| coverage.get(name)), [0, 0, 1, 1, 2]);
+        evidence.setup.expects.insert("kill".to_owned(), 1);
+        assert_eq!(result(&evidence, "I18").reason, "kill: 0 of 1 that the experiment promised, and 1 that hit no work");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context as _;
 use data_encoding::HEXLOWER;
-use quorus_check::record::{Operation, evidence::Setup, figure::FIGURES, folder::Folder};
+use quorus_check::record::{Fault, Operation, evidence::Setup, figure::FIGURES, folder::Folder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -87,7 +87,7 @@ fn sha256(path: &Path) -> anyhow::Result<String> {
 }
 
 /// Completes `setup.json`, which the workload has begun.
-pub fn complete_setup(folder: &Folder, title: &str, about: &About, healed_us: u64, exported_us: u64) -> anyhow::Result<()> {
+pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64, healed_us: u64, exported_us: u64) -> anyhow::Result<()> {
     let path = folder.file("setup.json");
     let mut setup: Setup = match fs::read_to_string(&path) {
         Ok(text) => serde_json::from_str(&text).with_context(|| format!("reading {}", path.display()))?,
@@ -110,6 +110,11 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, healed_us: u6
     }
     for (name, least) in &about.game_day.expects {
         setup.expects.entry(name.clone()).or_insert(*least);
+    }
+    // Also an experiment without demands proves nothing if none of its faults hit work.
+    let faults = fs::read_to_string(folder.file("nemesis.jsonl")).unwrap_or_default();
+    if faults.lines().filter_map(|line| serde_json::from_str::<Fault>(line).ok()).any(|fault| fault.at_us >= began_us) {
+        setup.expects.entry("faults".to_owned()).or_insert(1);
     }
     folder.write_json("setup.json", &setup)
 }
@@ -179,7 +184,7 @@ pub fn keep_data(cluster: &Path, folder: &Folder) -> anyhow::Result<bool> {
 }
 
 /// The node's number if the path is a node's log: `node-3.log`, `node-3/log` or `3.log`.
-fn node_of_log(path: &Path) -> Option<String> {
+pub(super) fn node_of_log(path: &Path) -> Option<String> {
     let name = path.file_name()?.to_string_lossy();
     let stem = match name.strip_suffix(".log") {
         Some(stem) => stem.to_owned(),
@@ -192,7 +197,7 @@ fn node_of_log(path: &Path) -> Option<String> {
 }
 
 /// Regular files in a folder and its subfolders down to `depth`, sorted by name.
-fn files_below(folder: &Path, depth: usize) -> Vec<PathBuf> {
+pub(super) fn files_below(folder: &Path, depth: usize) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
@@ -273,7 +278,7 @@ mod tests {
         folder.write_json("setup.json", &Setup { lease_ms: 5_000, wall_at_zero_ms: 7, ..Setup::default() }).unwrap();
         let mut about = About { seed: 9, git_sha: "abc".into(), ..About::default() };
         about.game_day.expects.insert("kill".into(), 2);
-        complete_setup(&folder, "t", &about, 100, 200).unwrap();
+        complete_setup(&folder, "t", &about, 0, 100, 200).unwrap();
         let setup = folder.read().unwrap().setup;
         assert_eq!((setup.lease_ms, setup.clock_bound_ms, setup.wall_at_zero_ms), (5_000, 500, 7));
         assert_eq!((setup.seed, setup.healed_us, setup.exported_us, setup.expects["kill"]), (9, 100, 200, 2));

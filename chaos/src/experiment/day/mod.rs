@@ -9,6 +9,7 @@
 //! - [`stages`]: the order of the steps, and the clean-up however the day ends.
 //! - [`collect`]: adds to the results folder how the results were produced: commit, hashes, logs,
 //!   and the data of a failure.
+//! - `watch`: finds work in the ledgers, and ends and panics in the logs.
 //! - [`show`]: the output for people.
 //!
 //! Invariants: the day ends within its time limit. All faults are healed before anything is judged,
@@ -22,3 +23,4 @@ pub mod stages;
 mod suits;
 pub mod target;
 pub mod tools;
+mod watch;

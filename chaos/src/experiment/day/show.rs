@@ -7,6 +7,7 @@ use std::{
 };
 
 use anstyle::{AnsiColor, Style};
+use quorus_check::{Results, Verdict};
 
 use super::super::{
     activity::Observer,
@@ -82,6 +83,24 @@ impl Show {
         if !known {
             self.line(DIM, text);
         }
+    }
+
+    /// Prints how many facts each invariant has checked and excused, and why it is not valid.
+    pub fn judged(&self, results: &Results) {
+        let is_empty = |one: &&quorus_check::InvariantResult| one.verdict == Verdict::NotApplicable && one.excused.is_empty();
+        let (empty, judged): (Vec<_>, Vec<_>) = results.invariants.iter().partition(is_empty);
+        for one in judged {
+            let line = format!("  {:<3} {:>7} checked {:>4} excused  {}", one.id, one.checked, one.excused_count(), one.title);
+            match (one.violations.first(), one.verdict) {
+                (Some(first), _) => self.bad(&format!("{line}: {} violated, such as: {}", one.violated, first.summary)),
+                (None, Verdict::Unknown) => self.warn(&format!("{line}: {}", one.reason)),
+                _ => self.say(&line),
+            }
+            one.excused.iter().for_each(|(cause, count)| self.line(DIM, &format!("{count:>26} because: {cause}")));
+        }
+        let ids: Vec<&str> = empty.iter().map(|one| one.id.as_str()).collect();
+        self.line(DIM, &format!("  without facts: {}", ids.join(", ")));
+        self.say(&format!("  faults: {} hit work, {} hit none", results.coverage.get("faults"), results.coverage.get("faults.idle")));
     }
 
     /// Prints any other message.

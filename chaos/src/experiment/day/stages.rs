@@ -1,8 +1,8 @@
 //! The steps of a game day in their order.
 //!
 //! ```text
-//! stage up → ready → measure → workload starts → settle → experiment → heal → workload ends → runs end →
-//! export → judge → report → stage down
+//! stage up → ready → measure → workload starts → first attempts → experiment → heal → workload ends → runs end →
+//! export → try services → judge → report → stage down
 //! ```
 
 use std::{
@@ -13,9 +13,10 @@ use std::{
 
 use anyhow::Context as _;
 use quorus_check::{
-    figure_in_words,
+    Results, figure_in_words,
     record::{figure, folder::Folder},
 };
+use quorus_sdk::monotonic_us;
 use serde_json::Value;
 use tokio::{
     process::Child,
@@ -34,6 +35,7 @@ use super::{
     suits::{must_have_programs, must_suit_dev},
     target::{Target, must_be_local},
     tools::{Cluster, Judgement, Tools},
+    watch::{Watch, has_worked},
 };
 
 /// Pause before a check is repeated.
@@ -42,6 +44,10 @@ const AGAIN: Duration = Duration::from_millis(500);
 const READY: Duration = Duration::from_secs(90);
 /// How long the nodes may take to be ready after healing.
 const HEALED: Duration = Duration::from_secs(120);
+/// How long the faults wait until each worker has begun an attempt.
+const FIRST_ATTEMPTS: Duration = Duration::from_secs(60);
+/// If a worker has worked within this time, open runs may be slow instead of stuck. It is longer than the waits of the default mix.
+const QUIET_US: u64 = 25_000_000;
 
 /// Everything that a game day needs.
 pub struct Day {
@@ -83,6 +89,17 @@ pub struct Outcome {
     pub harness_errors: Vec<String>,
     /// The workload that was chosen; None if nothing was measured.
     pub choice: Option<Choice>,
+}
+
+/// What the judge must know of the course of the day.
+struct Course {
+    watch: Watch,
+    began_us: u64,
+    healed_us: u64,
+    /// True if all runs have ended, or need attention.
+    at_rest: bool,
+    /// True if the workload was stopped before its runs had their time.
+    interrupted: bool,
 }
 
 impl Day {
@@ -172,6 +189,8 @@ impl Day {
                 vars.entry(name.to_owned()).or_insert(value);
             }
         }
+        let watch = cluster.filter(|_| self.target != Target::Private).map(|cluster| Watch::from_now(&cluster.folder)).unwrap_or_default();
+        let began_us = monotonic_us();
         let loaded = cluster.filter(|_| !self.no_workload && self.options.dry.is_none());
         if let Some(cluster) = loaded {
             outcome.choice = self.choose_rate(cluster).await;
@@ -191,12 +210,13 @@ impl Day {
             let healed_us = self.heal(cluster, outcome).await;
             let cluster = &cluster.with_present_nodes();
             if let Some(workload) = workload {
-                let told = self.finish_workload(workload, outcome).await;
-                let at_rest = self.wait_for_the_end(cluster, outcome).await;
+                let interrupted = self.stops.method.is_cancelled();
+                let in_time = self.finish_workload(workload, outcome).await;
+                let at_rest = self.wait_for_the_end(cluster, in_time, outcome).await;
                 // Without the clients' operations, every run would look as if it had not been
                 // requested.
-                if told {
-                    self.judge(cluster, healed_us, at_rest, outcome).await;
+                if std::fs::metadata(self.results.file("history.jsonl")).is_ok_and(|history| history.len() > 0) {
+                    self.judge(cluster, Course { watch, began_us, healed_us, at_rest, interrupted }, outcome).await;
                 } else {
                     outcome.harness_errors.push("what clients asked and were told is not known: nothing can be judged".to_owned());
                 }
@@ -212,7 +232,7 @@ impl Day {
         }
         self.show.part("measuring how fast the cluster is");
         let measured = self.tools.steps_per_second(cluster).await;
-        match measured.and_then(|steps| Choice::new(planned, self.given, self.about.seed, steps)) {
+        match measured.and_then(|steps| Choice::new(&self.experiment.game_day, self.given, self.about.seed, steps)) {
             Ok(choice) => {
                 self.show.say(&choice.reason());
                 self.experiment.game_day.workload = choice.load.clone();
@@ -231,10 +251,20 @@ impl Day {
         // The workers of a stage are processes that faults can hit. For another cluster, the
         // workload starts workers itself.
         let workers = if matches!(self.target, Target::Dev(_)) { self.experiment.game_day.stage.workers } else { 0 };
-        let mut workload = self.tools.workload(cluster, load, workers, self.about.seed, self.results.path())?;
+        let (began_us, ledgers) = (monotonic_us(), self.ledgers(cluster));
+        let mut workload = self.tools.workload(cluster, &self.experiment.game_day, workers, self.about.seed, self.results.path())?;
         let settle = Duration::from_secs(self.experiment.game_day.settle_seconds);
+        let first_attempts = async {
+            sleep(settle).await;
+            while matches!(workload.try_wait(), Ok(None)) && !ledgers.iter().all(|ledger| has_worked(ledger, began_us)) {
+                self.show.note_once("waiting until each worker has begun an attempt");
+                sleep(AGAIN).await;
+            }
+        };
         tokio::select! {
-            () = sleep(settle) => {}
+            begun = timeout(settle + FIRST_ATTEMPTS, first_attempts) => if begun.is_err() {
+                self.show.warn("a worker has still begun no attempt; faults that hit no work will not count");
+            },
             () = self.stops.method.cancelled() => {}
         }
         match workload.try_wait()? {
@@ -243,6 +273,11 @@ impl Day {
             }
             _ => Ok(workload),
         }
+    }
+
+    /// The ledgers of the workers that execute the workload.
+    fn ledgers(&self, cluster: &Cluster) -> Vec<PathBuf> {
+        if cluster.ledgers.is_empty() { vec![self.results.file("ledger.jsonl")] } else { cluster.ledgers.clone() }
     }
 
     async fn play(&self, outcome: &mut Outcome) {
@@ -271,7 +306,7 @@ impl Day {
         if let Err(error) = self.tools.heal(cluster).await {
             outcome.harness_errors.push(format!("{error:#}"));
         }
-        let healed_us = quorus_sdk::monotonic_us();
+        let healed_us = monotonic_us();
         match self.until(HEALED, "all nodes are ready again", || self.tools.ready(cluster)).await {
             Ok(()) => self.show.good("all nodes are ready again"),
             Err(error) => outcome.harness_errors.push(format!("{error:#}")),
@@ -279,7 +314,7 @@ impl Day {
         healed_us
     }
 
-    /// Waits for the workload. True if it has written the operations of its clients.
+    /// Waits for the workload. False if it has not ended in time.
     async fn finish_workload(&self, mut workload: Child, outcome: &mut Outcome) -> bool {
         let load = &self.experiment.game_day.workload;
         let patience = Duration::from_secs(self.experiment.game_day.end_within_seconds + load.runs / load.rate.max(1));
@@ -288,6 +323,7 @@ impl Day {
             // After this request the workload writes its evidence and ends.
             self.ask_to_end(&workload);
         }
+        drop(workload.stdin.take());
         match timeout(patience, workload.wait()).await {
             Ok(Ok(status)) if status.success() => self.show.good("the workload has ended"),
             Ok(Ok(status)) => outcome.harness_errors.push(format!("the workload ended with {status}; see workload.log")),
@@ -298,9 +334,10 @@ impl Day {
                 // The workload has some time to write its evidence. After that, dropping the handle
                 // kills it.
                 let _ = timeout(Duration::from_secs(10), workload.wait()).await;
+                return false;
             }
         }
-        std::fs::metadata(self.results.file("history.jsonl")).is_ok_and(|history| history.len() > 0)
+        true
     }
 
     #[expect(unsafe_code, reason = "the standard library can only kill, not ask")]
@@ -313,7 +350,10 @@ impl Day {
     }
 
     /// Waits until all runs have ended. False if some have not.
-    async fn wait_for_the_end(&self, cluster: &Cluster, outcome: &mut Outcome) -> bool {
+    async fn wait_for_the_end(&self, cluster: &Cluster, has_time: bool, outcome: &mut Outcome) -> bool {
+        if !has_time {
+            return self.tools.runs_ended(cluster).await.is_ok();
+        }
         let patience = Duration::from_secs(self.experiment.game_day.end_within_seconds);
         self.show.part("waiting until all runs have ended");
         let ended = self.until(patience, "all runs have ended", || self.tools.runs_ended(cluster)).await;
@@ -328,23 +368,32 @@ impl Day {
         ended.is_ok()
     }
 
-    async fn judge(&self, cluster: &Cluster, healed_us: u64, at_rest: bool, outcome: &mut Outcome) {
-        self.show.part("exporting what every replica has, and judging");
+    async fn judge(&self, cluster: &Cluster, course: Course, outcome: &mut Outcome) {
+        let Course { watch, began_us, healed_us, at_rest, interrupted } = course;
+        self.show.part("exporting what every replica has");
         // Errors that the workload has reported count, too.
         let told = std::fs::read_to_string(self.results.file("harness.jsonl")).unwrap_or_default();
         outcome.harness_errors.extend(told.lines().filter_map(|line| serde_json::from_str(line).ok()));
-        if let Err(error) = self.tools.export(cluster, self.results.path()).await {
-            outcome.harness_errors.push(format!("{error:#}"));
-            // If runs are still in progress, the exported replicas show different times. A child
-            // run could then be missing its parent.
-            if !at_rest {
-                outcome.harness_errors.push("runs were still going on: nothing can be judged".to_owned());
-                return;
-            }
+        let is_busy = self.ledgers(cluster).iter().any(|ledger| has_worked(ledger, monotonic_us().saturating_sub(QUIET_US)));
+        let exported = self.tools.export(cluster, self.results.path()).await;
+        outcome.harness_errors.extend(exported.as_ref().err().map(|error| format!("{error:#}")));
+        let ends = || watch.ends(&cluster.folder, !matches!(self.target, Target::Dev(_)));
+        let has_crashed = ends().iter().flat_map(|ends| &ends.seen).any(|end| end.cause.is_none());
+        // Runs that are still in progress would look stuck. The exported replicas also show different times then, so a
+        // child run could be missing its parent.
+        if !at_rest && (is_busy || interrupted || exported.is_err()) && !has_crashed {
+            outcome.harness_errors.push("runs were still going on: nothing can be judged".to_owned());
+            return;
         }
-        let exported_us = quorus_sdk::monotonic_us();
+        let exported_us = monotonic_us();
+        // This comes after the export, because a new leader could wake a stuck run.
+        if exported.is_ok() && !interrupted {
+            self.try_services(cluster, outcome).await;
+        }
+        self.show.part("judging");
         let gathered = collect::gather(&cluster.folder, &self.results)
-            .and_then(|()| collect::complete_setup(&self.results, &self.experiment.title, &self.about, healed_us, exported_us))
+            .and_then(|()| collect::complete_setup(&self.results, &self.experiment.title, &self.about, began_us, healed_us, exported_us))
+            .and_then(|()| self.results.write_json("ends.json", &ends()?))
             .and_then(|()| self.results.write_lines("harness.jsonl", &outcome.harness_errors));
         if let Err(error) = gathered {
             outcome.harness_errors.push(format!("{error:#}"));
@@ -354,6 +403,10 @@ impl Day {
         match self.tools.judge(self.results.path()).await {
             Ok(judgement) => {
                 outcome.judgement = Some(judgement);
+                let results = std::fs::read(self.results.file("results.json")).unwrap_or_default();
+                if let Ok(results) = serde_json::from_slice::<Results>(&results) {
+                    self.show.judged(&results);
+                }
                 if judgement == Judgement::Violated {
                     match collect::keep_data(&cluster.folder, &self.results) {
                         Ok(true) => self.show.warn("the cluster's data is kept in data/"),
@@ -363,6 +416,16 @@ impl Day {
                 }
             }
             Err(error) => outcome.harness_errors.push(format!("{error:#}")),
+        }
+    }
+
+    async fn try_services(&self, cluster: &Cluster, outcome: &mut Outcome) {
+        if must_be_local(&cluster.endpoints, false).is_err() {
+            return self.show.warn("the services of the nodes are not tried: that needs nodes on this machine");
+        }
+        self.show.part("trying all services on each node");
+        if let Err(error) = self.tools.try_services(cluster, self.results.path()).await {
+            outcome.harness_errors.push(format!("{error:#}"));
         }
     }
 

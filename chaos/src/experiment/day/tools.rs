@@ -16,12 +16,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::{
-        game_day::{Load, StageSize},
+        game_day::{GameDay, StageSize},
         provider,
     },
     target::addresses,
 };
-use crate::stage::{network::Network, regions::RoundTrips, versions};
+use crate::stage::{
+    network::{GATEWAY, Network},
+    regions::RoundTrips,
+    versions,
+};
 
 /// Time limit of the short commands.
 const SHORT: Duration = Duration::from_secs(60);
@@ -48,6 +52,8 @@ pub struct Cluster {
     pub folder: PathBuf,
     /// Endpoints for clients.
     pub endpoints: Vec<String>,
+    /// The ledgers of the cluster's own workers.
+    pub ledgers: Vec<PathBuf>,
     /// True unless the cluster reports that ended nodes are not restarted.
     pub comes_back: bool,
 }
@@ -100,7 +106,10 @@ impl Tools {
             arguments.extend([json!("--workload-region"), json!(size.workload_region)]);
         }
         arguments.extend(size.flags.iter().map(|flag| json!(flag)));
-        self.run(Value::Array(arguments), STAGE).await.context("bringing the stage up")?;
+        // The check of the services lets nodes call this machine, which a proxy can't reach.
+        let mut tools = self.clone();
+        tools.environment.push(("NO_PROXY".to_owned(), format!("localhost,127.0.0.1,{GATEWAY}")));
+        tools.run(Value::Array(arguments), STAGE).await.context("bringing the stage up")?;
         Ok(())
     }
 
@@ -118,7 +127,15 @@ impl Tools {
         let text = std::fs::read(&card).with_context(|| format!("reading {}", card.display()))?;
         let card: Value = serde_json::from_slice(&text).with_context(|| format!("reading {}", card.display()))?;
         let comes_back = card["restart"].as_bool().unwrap_or(true);
-        Ok(Cluster { target: format!("{kind}:{}", folder.display()), folder: folder.to_owned(), endpoints: addresses(&card)?, comes_back })
+        let workers = card["workers"].as_array().into_iter().flatten();
+        let ledgers = workers.filter_map(|worker| worker["ledger"].as_str()).map(PathBuf::from).collect();
+        Ok(Cluster {
+            target: format!("{kind}:{}", folder.display()),
+            folder: folder.to_owned(),
+            endpoints: addresses(&card)?,
+            ledgers,
+            comes_back,
+        })
     }
 
     /// Succeeds if all nodes are ready.
@@ -144,10 +161,13 @@ impl Tools {
         self.run(json!(["heal", "--target", cluster.target, "--all"]), SHORT).await.context("healing").map(drop)
     }
 
-    /// Starts the workload: clients that record their operations, and `workers` workers.
-    pub fn workload(&self, cluster: &Cluster, load: &Load, workers: u64, seed: u64, results: &Path) -> anyhow::Result<Child> {
+    /// Starts the workload: clients that record their operations, and `workers` workers. It keeps each worker busy
+    /// until its standard input is closed.
+    pub fn workload(&self, cluster: &Cluster, day: &GameDay, workers: u64, seed: u64, results: &Path) -> anyhow::Result<Child> {
         let mut command = self.command("workload", results)?;
-        command.args(["--workers", &workers.to_string()]);
+        let (load, steady) = (&day.workload, workers + cluster.ledgers.len() as u64 + 1);
+        command.args(["--workers", &workers.to_string(), "--steady", &steady.to_string()]).stdin(Stdio::piped());
+        command.args(["--patience", &day.bound_seconds.to_string()]);
         command.args(["--endpoints", &cluster.endpoints.join(",")]).args(["--seed", &seed.to_string()]);
         command
             .args(["--runs", &load.runs.to_string(), "--rate", &load.rate.to_string(), "--mix", &load.mix])
@@ -161,6 +181,14 @@ impl Tools {
     pub async fn export(&self, cluster: &Cluster, results: &Path) -> anyhow::Result<()> {
         let arguments = json!(["export", results, "--endpoint", cluster.endpoints.join(",")]);
         self.run(arguments, LONG).await.context("exporting the replicas").map(drop)
+    }
+
+    /// Tries all services on each node, and writes the results for the judge.
+    pub async fn try_services(&self, cluster: &Cluster, results: &Path) -> anyhow::Result<()> {
+        let arguments = json!(["services", results, "--endpoints", cluster.endpoints.join(",")]);
+        let answer = self.answer(arguments, 3 * LONG).await.context("trying the services")?;
+        anyhow::ensure!(answer["status"] == 0 || answer["status"] == 1, "trying the services: {}", trouble(&answer));
+        Ok(())
     }
 
     /// Judges the evidence in the results folder, and writes `results.json` into it.

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use quorus_chaos_base::{random::Rng, view::View};
-use quorus_check::record::{Fault, FaultPhase};
+use quorus_check::record::{End, EndCause, Fault, FaultPhase};
 use quorus_sdk::monotonic_us;
 use tokio::{
     sync::{Mutex, MutexGuard, Notify},
@@ -31,7 +31,7 @@ use super::{
     regions::by_region,
     select::{Known, LEADER_OF_MOVING, Selector, minority},
 };
-use crate::stage::TargetCluster;
+use crate::stage::{TargetCluster, card::ENDS};
 
 /// After a fault under which nodes may stop themselves, they may still do so for this time.
 pub(super) const AFTERMATH: Duration = Duration::from_secs(10);
@@ -488,6 +488,7 @@ impl State {
         let dead = self.cluster.bury();
         let mut told = Vec::new();
         for (who, how) in &dead {
+            self.record_end(who, how)?;
             match self.why_dead(who) {
                 Death::Allowed => told.push(format!("{who} stopped itself, as a fault in force allows: {how}")),
                 Death::Aftermath(node) => {
@@ -505,6 +506,17 @@ impl State {
             self.cluster.publish()?;
         }
         Ok(told)
+    }
+
+    fn record_end(&self, who: &str, how: &str) -> anyhow::Result<()> {
+        let removes = |active: &Active| active.kind == FaultName::Remove && active.made.targets.iter().any(|target| target == who);
+        let cause = if self.active.values().any(removes) { EndCause::Removed } else { EndCause::Disk };
+        // A fault may let a node exit, but never crash.
+        let is_allowed = self.why_dead(who) != Death::ByItself && !how.starts_with("signal");
+        let end = End { who: who.to_owned(), at_us: monotonic_us(), how: how.to_owned(), cause: is_allowed.then_some(cause) };
+        let line = serde_json::to_string(&end)? + "\n";
+        let file = OpenOptions::new().create(true).append(true).open(self.cluster.folder().join(ENDS));
+        file.and_then(|mut file| file.write_all(line.as_bytes())).with_context(|| format!("writing {ENDS}"))
     }
 
     fn why_dead(&self, who: &str) -> Death {

@@ -88,6 +88,12 @@ async fn only_a_node_whose_fault_allows_it_may_stop_itself_and_only_until_shortl
     let deaths = |state: &State| ["node-1", "node-2", "worker-1", "disk-1"].map(|who| state.why_dead(who));
     use Death::{Aftermath, Allowed, ByItself};
     assert_eq!(deaths(&state), [Allowed, ByItself, ByItself, ByItself]);
+    for (who, how) in [("node-1", "exit status: 1"), ("node-1", "signal: 11 (SIGSEGV)"), ("node-2", "exit status: 1")] {
+        state.record_end(who, how).unwrap();
+    }
+    let ends = std::fs::read_to_string(state.cluster.folder().join(ENDS)).unwrap();
+    let causes: Vec<_> = ends.lines().map(|line| serde_json::from_str::<End>(line).unwrap().cause).collect();
+    assert_eq!(causes, [Some(EndCause::Disk), None, None]);
     state.active.clear();
     state.excuse(1, Duration::from_secs(3600));
     assert_eq!(deaths(&state), [Aftermath(1), ByItself, ByItself, ByItself]);

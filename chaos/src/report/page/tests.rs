@@ -88,6 +88,7 @@ fn material() -> Material {
         title: format!("{id} holds"),
         verdict: verdict.to_owned(),
         checked: 1_234,
+        excused: [("its worker died".to_owned(), 7)].into(),
         violated: violations.len() as u64,
         violations,
         ..Invariant::default()
@@ -103,6 +104,12 @@ fn material() -> Material {
         experiment: json!({"title": NASTY, "description": NASTY}),
         ..Material::default()
     }
+}
+
+#[test]
+fn checked_and_excused_facts_are_shown() {
+    let html = render(&material());
+    assert!(html.contains("7: its worker died") && html.contains("<b>14</b>facts excused"));
 }
 
 #[test]

@@ -28,11 +28,16 @@ impl Page<'_> {
                     escape(&one.title),
                     badge(&one.verdict),
                     format!("{}{violated}", number(one.checked)),
+                    one.excused
+                        .iter()
+                        .map(|(cause, facts)| format!("{}: {}", number(*facts), escape(cause)))
+                        .collect::<Vec<_>>()
+                        .join("<br>"),
                     escape(&one.reason),
                 ]
             })
             .collect();
-        let mut html = table("Verdict per invariant", &["Id", "What must hold", "Verdict", "Facts looked at", "Why"], &rows);
+        let mut html = table("Verdict per invariant", &["Id", "What must hold", "Verdict", "Facts checked", "Facts excused", "Why"], &rows);
         for one in judged.invariants.iter().filter(|one| !one.violations.is_empty()) {
             let more = one.violated.saturating_sub(one.violations.len() as u64);
             let shown = if more > 0 {
@@ -90,7 +95,7 @@ impl Page<'_> {
         if rows.is_empty() {
             return String::new();
         }
-        let note = "A verdict is worth what was tested: faults that were really in force, and paths that were really taken. Less than was promised makes it unknown.";
+        let note = "A verdict is worth what was tested: faults that hit work, and paths that were really taken. Less than was promised makes it unknown.";
         let headers = ["What", "Seen", "Promised", ""];
         format!("<section><h2>Coverage</h2><p>{note}</p>{}</section>", table("Coverage", &headers, &rows))
     }

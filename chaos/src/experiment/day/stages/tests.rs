@@ -13,7 +13,8 @@ case "$1 $2" in
 "cluster down") ;;
 workload*) while [ $# -gt 0 ]; do [ "$1" = --results ] && cd "$2"; shift; done; echo '{"mono_us": 1}' > ledger.jsonl; [ -n "$SILENT" ] || echo '{"id": 1}' > history.jsonl ;;
 "probe capacity") [ -z "$UNMEASURED" ] && echo '{"steps_per_second": 1}' ;;
-"probe runs-ended") [ -z "$MOVING" ] || { echo '{"open": 3}'; exit 1; } ;;
+"fault panic") echo "thread 'quorusd' panicked at a.rs:1:2:" >> "${4#stage:}/node-1.log" ;;
+"probe runs-ended") [ -z "$MOVING$STUCK" ] || { echo '{"open": 3}'; exit 1; } ;;
 export*) [ -z "$MOVING" ] || { echo "error: shard 1 did not come to rest" >&2; exit 2; } ;;
 recheck*) echo '{"verdict": "x"}' > "$2/results.json"; exit ${JUDGED:-0} ;;
 "fault broken") echo "error: no such fault" >&2; exit 1 ;;
@@ -89,6 +90,7 @@ async fn a_whole_day_is_held_in_its_order_and_leaves_its_evidence() {
         "probe ready",
         "probe runs-ended",
         &format!("export {}", trial.folder.path().join("results").display()),
+        &format!("services {}", trial.folder.path().join("results").display()),
         &format!("recheck {}", trial.folder.path().join("results").display()),
         "cluster down",
     ];
@@ -147,6 +149,15 @@ async fn replicas_that_still_move_are_not_judged() {
     let errors = &trial.outcome.harness_errors;
     assert!(errors.iter().any(|error| error.contains("did not come to rest")), "{errors:?}");
     assert!(errors.iter().any(|error| error.contains("runs were still going on")), "{errors:?}");
+}
+
+#[tokio::test]
+async fn stuck_runs_and_panics_come_before_the_judge() {
+    let stuck = hold("kill", Target::Private, "1", told("STUCK")).await;
+    assert_eq!((stuck.outcome.judgement, stuck.outcome.harness_errors.len()), (Some(Judgement::Violated), 0));
+    let panicked = hold("panic", Target::Private, "1", told("MOVING")).await;
+    assert_eq!(panicked.outcome.judgement, Some(Judgement::Violated));
+    assert!(panicked.result("ends.json").contains("panicked at a.rs"));
 }
 
 #[tokio::test]
