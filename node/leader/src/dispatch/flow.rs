@@ -150,11 +150,10 @@ impl Dispatcher {
         report
     }
 
-    /// Takes back a report that did not reach the limit coordinator, so that the next one has its
-    /// ended permits.
+    /// Takes back a report that the limit coordinator did not answer, so that the next one has its
+    /// outcomes.
     pub fn permits_not_told(&self, report: PermitReport) {
-        let ended = report.groups.into_iter().filter(|(_, group)| group.ended != EndedPermits::default());
-        self.inner.tables.lock().permits.put_back(ended.map(|(limits, group)| (limits, group.ended)).collect());
+        self.inner.tables.lock().permits.repeat(report.groups.into_iter().map(|(limits, group)| (limits, group.ended)));
     }
 
     /// Handles granted permits: as many tasks stop waiting for permits, and wait for workers now.

@@ -142,7 +142,14 @@ impl Permits {
         std::mem::take(&mut self.ended)
     }
 
-    /// Adds ended permits again, because the limit coordinator did not get the report.
+    /// Adds the outcomes of a report again that got no answer. Its unused permits are left out: if only the answer was lost,
+    /// their tokens would be given back twice, and a rate would be exceeded.
+    pub fn repeat(&mut self, ended: impl Iterator<Item = (LimitRefs, EndedPermits)>) {
+        let outcomes = ended.map(|(limits, ended)| (limits, EndedPermits { unused: 0, ..ended }));
+        self.put_back(outcomes.filter(|(_, ended)| *ended != EndedPermits::default()).collect());
+    }
+
+    /// Adds ended permits to the next report.
     pub fn put_back(&mut self, ended: BTreeMap<LimitRefs, EndedPermits>) {
         for (limits, more) in ended {
             let ended = self.ended.entry(limits).or_default();
@@ -197,6 +204,13 @@ mod tests {
         permits.put_back(ended);
         assert_eq!(permits.take_ended()[&limits()].failed, 1);
         assert!(permits.is_empty());
+    }
+
+    #[test]
+    fn a_report_without_an_answer_gives_no_token_back_twice() {
+        let mut permits = Permits::default();
+        permits.repeat([(limits(), EndedPermits { unused: 2, succeeded: 0, failed: 1 })].into_iter());
+        assert_eq!(permits.take_ended()[&limits()], EndedPermits { failed: 1, ..EndedPermits::default() });
     }
 
     #[tokio::test(start_paused = true)]

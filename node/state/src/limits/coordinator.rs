@@ -8,7 +8,7 @@
 //!   shards were reported by their leaders, and all permits that earlier coordinators granted have
 //!   arrived; or when every lease from before its start has expired.
 //! - If a node stops reporting or is restarted, its permits count until the leaders of all shards
-//!   have reported again.
+//!   have reported again. So do those that it held before it lost a shard, whose attempts go on without a leader.
 //! - Group 0 stores how much of a budget is used: see [`super::Meter`].
 //! - Tokens of rates are reserved in group 0 before they are granted: see [`super::rates`].
 //!
@@ -97,7 +97,7 @@ pub struct LimitCoordinator {
     /// every later change.
     complete: bool,
     nodes: BTreeMap<u64, Node>,
-    /// Permits of processes that have ended, and when each process last reported.
+    /// Permits of processes that have ended or lost a shard, and when each process last reported.
     gone_processes: Vec<(Millis, BTreeMap<LimitRefs, PermitGroup>)>,
     in_use: BTreeMap<LimitRef, u32>,
     rates: Rates,
@@ -143,6 +143,9 @@ impl LimitCoordinator {
         let before = std::mem::take(&mut node.groups);
         if node.boot != report.boot && !before.is_empty() {
             self.gone_processes.push((node.seen, before));
+        } else if !node.shards.is_subset(&report.shards) && !before.is_empty() {
+            // No grant is on its way to a node that reports, so these permits count as settled.
+            self.gone_processes.push((Millis(now.0.saturating_sub(self.times.settle.0)), before));
         } else {
             self.count(&before, false);
         }

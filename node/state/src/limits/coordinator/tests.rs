@@ -268,6 +268,22 @@ fn what_a_dead_node_held_counts_until_others_lead_its_shards() {
 }
 
 #[test]
+fn what_a_living_node_held_counts_until_its_lost_shard_has_a_leader() {
+    let mut world = World::new();
+    let two = refs(&["two"]);
+    assert_eq!(world.report(3, &[(two.clone(), group(0, 2))]), [2]);
+    // The node itself counts the permits of a lost shard only for some seconds.
+    for second in 0..20 {
+        world.pass(1_000);
+        world.report(1, &[]);
+        world.report_of(3, &[], &[(two.clone(), group(if second < 4 { 2 } else { 0 }, 0))]);
+        assert_eq!(world.report(2, &[(two.clone(), group(0, 2))]), [0], "after {second} s");
+    }
+    world.report_of(1, &[1, 3], &[(two.clone(), group(1, 0))]);
+    assert_eq!(world.report(2, &[(two, group(0, 2))]), [1]);
+}
+
+#[test]
 fn a_report_that_comes_late_changes_nothing() {
     let mut world = World::new();
     let two = refs(&["two"]);
