@@ -306,6 +306,10 @@ impl Api {
         key: &ScheduleKey,
         command: &SystemCommand,
     ) -> Option<Result<Box<ScheduleChanged>, Status>> {
+        // The time of a change says which firings a pause skips. A node that was started with a wrong clock can lead for a while.
+        if self.context.clock_bound.is_outside() {
+            return None;
+        }
         Some(verdict(key, propose(&self.context, group, command).await?))
     }
 

@@ -96,7 +96,7 @@ async fn start(
         Err(status) => Err(status),
     };
     let now = context.clock.now();
-    let ended = match result {
+    let ended = match unless_removed(result) {
         Ok(()) => Firing { status: FiringStatus::Started.into(), started_at: Some(to_proto::time(now)), ..firing },
         Err(status) if comes_back(&status) => {
             tracing::debug!(schedule = key.name, run = firing.run_id, %status, "the run of a firing is not started yet");
@@ -116,6 +116,11 @@ async fn start(
         metrics::histogram!(names::SCHEDULE_DELAY).record(delay.max(0) as f64 / 1000.0);
     }
     Some(ended)
+}
+
+/// A repeated start whose run has been removed meanwhile has succeeded.
+fn unless_removed(result: Result<(), Status>) -> Result<(), Status> {
+    result.or_else(|status| if errors::reason_of(&status).as_deref() == Some(reason::RUN_PURGED) { Ok(()) } else { Err(status) })
 }
 
 /// True if the same request may succeed later.
@@ -224,5 +229,16 @@ pub(crate) async fn stop(context: &Arc<ServiceContext>, key: &ScheduleKey, state
         Ok(_) => true,
         // If the run has ended in the meantime, the next read will show that.
         Err(status) => !comes_back(&status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_firing_whose_run_was_removed_before_the_next_leader_repeats_it_has_started() {
+        assert!(unless_removed(Err(errors::status(Code::FailedPrecondition, reason::RUN_PURGED, "removed"))).is_ok());
+        assert!(unless_removed(Err(errors::status(Code::AlreadyExists, reason::RUN_EXISTS, "another run"))).is_err());
     }
 }

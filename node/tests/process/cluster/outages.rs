@@ -357,6 +357,32 @@ async fn a_node_whose_clock_leaves_the_bound_leads_nothing_until_it_is_right_aga
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_clock_is_a_day_ahead_does_not_extend_the_pause_of_a_schedule() {
+    let clocks = tempfile::tempdir().unwrap();
+    let set = |node: u64, days: u64| std::fs::write(clocks.path().join(format!("clock-{node}")), (days * 86_400_000).to_string()).unwrap();
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_GAME_DAY_CLOCK_FILE", clocks.path().join("clock-{id}").to_str().unwrap())]).await;
+    let client = cluster.client();
+    apply(&client, &chain("chain", 1)).await;
+    let text = "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: beat}\nspec: {every: 1s, overlap: allow, run: {workflow: chain}}";
+    let schedule = quorus_language::read_resources(text, "beat")[0].decode().ok();
+    client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
+    let paused = client.pause_schedule(v1::PauseScheduleRequest { name: "beat".into(), ..Default::default() }).await.unwrap();
+    let get = || client.get_schedule(v1::GetScheduleRequest { name: "beat".into(), ..Default::default() });
+    let resume = || client.resume_schedule(v1::ResumeScheduleRequest { name: "beat".into(), ..Default::default() });
+
+    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=2 {
+        set(node, node);
+        cluster.restart(node);
+    }
+    eventually("group 0 has a leader", || async { get().await.ok() }).await;
+    let _refused = tokio::time::timeout(Duration::from_secs(2), resume()).await;
+    (1..=2).for_each(|node| set(node, 0));
+    eventually("the schedule is resumed", || async { resume().await.ok() }).await;
+    eventually("it fires again", || async { get().await.ok().filter(|now| now.started_total > paused.started_total + 1) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn followers_answer_their_leader_although_other_work_has_all_their_time() {
     let folder = tempfile::tempdir().unwrap();
     let stalled = folder.path().join("stalled");
