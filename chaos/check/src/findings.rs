@@ -1,6 +1,8 @@
 //! The findings of one checker: counts of examined and violating facts, and the first
 //! counterexamples.
 
+use std::collections::BTreeMap;
+
 use super::verdict::{Counterexample, InvariantResult, Verdict};
 
 /// How many counterexamples and reasons are kept for each invariant. Further violations are only
@@ -10,7 +12,7 @@ const KEPT_MAX: usize = 10;
 /// An invariant and its checker.
 #[derive(Clone, Copy)]
 pub(super) struct Invariant {
-    /// `I1` to `I18`.
+    /// Such as `I7`.
     pub(super) id: &'static str,
     /// The invariant in a few words.
     pub(super) title: &'static str,
@@ -23,6 +25,7 @@ pub(super) struct Invariant {
 pub(super) struct Findings {
     checked: u64,
     violated: u64,
+    excused: BTreeMap<&'static str, u64>,
     kept: Vec<Counterexample>,
     unknown: Vec<String>,
     not_applicable: String,
@@ -50,6 +53,24 @@ impl Findings {
         }
     }
 
+    /// Counts a fact that would be a violation without this cause. It does not count as checked.
+    pub(super) fn excused(&mut self, cause: &'static str) {
+        *self.excused.entry(cause).or_default() += 1;
+    }
+
+    /// Like [`Self::expect`], but a fact that does not hold is excused if `cause` finds one.
+    pub(super) fn expect_or_excuse(
+        &mut self,
+        holds: bool,
+        cause: impl FnOnce() -> Option<&'static str>,
+        make: impl FnOnce() -> Counterexample,
+    ) {
+        match (!holds).then(cause).flatten() {
+            Some(cause) => self.excused(cause),
+            None => self.expect(holds, make),
+        }
+    }
+
     /// True if no violation was found.
     pub(super) fn is_clean(&self) -> bool {
         self.violated == 0
@@ -60,6 +81,9 @@ impl Findings {
     pub(super) fn absorb(&mut self, other: Self) {
         self.checked += other.checked;
         self.violated += other.violated;
+        for (cause, count) in other.excused {
+            *self.excused.entry(cause).or_default() += count;
+        }
         let room = KEPT_MAX.saturating_sub(self.kept.len());
         self.kept.extend(other.kept.into_iter().take(room));
     }
@@ -94,6 +118,8 @@ impl Findings {
             (Verdict::Unknown, self.unknown.join("; "))
         } else if !self.not_applicable.is_empty() {
             (Verdict::NotApplicable, self.not_applicable)
+        } else if self.checked == 0 && !self.excused.is_empty() {
+            (Verdict::NotApplicable, "each fact was excused".to_owned())
         } else if self.checked == 0 {
             (Verdict::NotApplicable, "there was nothing to look at".to_owned())
         } else {
@@ -105,6 +131,7 @@ impl Findings {
             verdict,
             reason,
             checked: self.checked,
+            excused: self.excused.into_iter().map(|(cause, count)| (cause.to_owned(), count)).collect(),
             violated: self.violated,
             violations: self.kept,
         }

@@ -25,14 +25,17 @@ use crate::record::{Answer, Call, Ending, Evidence, Fault, FaultPhase, Operation
 const QUANTUM_US: i64 = 250_000;
 
 /// Suffix in the names of the nodes' built-in workers, which execute `http`, `gate` and `emit`
-/// steps and write no ledger.
+/// steps. They write a ledger only in a simulation.
 const BUILTIN_WORKER: &str = "/builtin";
+
+/// The kinds of faults that are over at once, and have no record of their end.
+const MOMENTARY: [&str; 5] = ["restart", "reset", "half-close", "start", "resume"];
 
 /// All evidence, sorted and joined.
 pub(super) struct Joined<'e> {
     pub(super) evidence: &'e Evidence,
     pub(super) clock: Clock,
-    /// Runs by uid. Each is taken from the replica of its shard with the highest applied index.
+    /// Runs by uid, with the removed ones. The others are taken from the replica of their shard with the highest applied index.
     pub(super) runs: BTreeMap<&'e str, RunView<'e>>,
     /// Uids by run id; several runs can have had the same id.
     pub(super) uids: BTreeMap<&'e str, Vec<&'e str>>,
@@ -110,12 +113,18 @@ impl<'e> Joined<'e> {
         let strangers = evidence.strangers();
         let mut runs = BTreeMap::new();
         let mut uids: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (shard, best) in shards.iter().filter_map(|(shard, replicas)| Some((*shard, *replicas.first()?))) {
-            for record in best.runs.iter().filter(|record| !strangers.contains(record.run_uid.as_str())) {
-                let view = RunView { record, shard, plan: plans.get(record.workflow.as_str()).cloned(), steps: steps_of(record) };
-                if runs.insert(record.run_uid.as_str(), view).is_none() {
-                    uids.entry(&record.run_id).or_default().push(&record.run_uid);
-                }
+        let kept =
+            shards.values().filter_map(|replicas| replicas.first().copied()).flat_map(|best| best.runs.iter().map(|run| (best.shard, run)));
+        let removed = evidence.stored.removed.iter().map(|removed| (removed.shard, &removed.run));
+        for (shard, record) in removed.chain(kept).filter(|(_, record)| !strangers.contains(record.run_uid.as_str())) {
+            let view = RunView {
+                record,
+                shard,
+                plan: plans.get(record.workflow.as_str()).filter(|_| !record.is_redrive()).cloned(),
+                steps: steps_of(record),
+            };
+            if runs.insert(record.run_uid.as_str(), view).is_none() {
+                uids.entry(&record.run_id).or_default().push(&record.run_uid);
             }
         }
         let mut operations: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
@@ -139,6 +148,11 @@ impl<'e> Joined<'e> {
         self.executed.get(&(uid, step)).map_or(&[], Vec::as_slice)
     }
 
+    /// What the worker of an attempt wrote about it. If it was executed twice, the first time.
+    pub(super) fn execution(&self, run: &RunView<'e>, attempt: &Attempt<'e>) -> Option<&Execution<'e>> {
+        self.executions(run.uid(), &attempt.leased.step).iter().find(|execution| execution.token == attempt.leased.token)
+    }
+
     /// Operations that succeeded, with their answers.
     pub(super) fn done(&self) -> impl Iterator<Item = (&'e Operation, &'e Answer)> {
         self.evidence.operations.iter().filter_map(|operation| Some((operation, operation.answer()?)))
@@ -158,31 +172,33 @@ impl<'e> Joined<'e> {
         self.uids.get(run).into_iter().flatten().filter_map(|uid| self.runs.get(uid)).collect()
     }
 
+    /// The name that faults have for a worker or, if it is a built-in one, for its node.
+    pub(super) fn host_of<'w>(&self, worker: &'w str) -> &'w str
+    where
+        'e: 'w,
+    {
+        let name = worker.split_once('/').map_or(worker, |(name, _)| name);
+        let node = name.strip_prefix("node-").and_then(|id| id.parse::<u64>().ok());
+        node.and_then(|id| self.evidence.setup.hosts.get(&id)).map_or(name, String::as_str)
+    }
+
     /// True if a fault hit the worker itself, and not only nodes, between the two times.
     pub(super) fn worker_was_hit(&self, worker: &str, from_us: i64, to_us: i64) -> bool {
-        let name = worker.split_once('/').map_or(worker, |(name, _)| name);
-        let concerns = |window: &&Window<'_>| window.fault.targets.iter().any(|target| target == name);
-        // The window of a killed worker is open until the fault is healed, so it covers the time
-        // until the leases expire.
-        self.windows.iter().filter(concerns).any(|window| window.from_us <= to_us && from_us <= window.to_us)
+        self.windows.iter().any(|window| window.hits(self.host_of(worker)) && window.overlaps(from_us, to_us))
     }
 
     /// True if the worker misbehaves on purpose, or was frozen around this execution. One that is only cut off must stop by
     /// its own clock.
     pub(super) fn cannot_stop(&self, work: &Execution<'_>) -> bool {
-        let name = work.worker.split_once('/').map_or(work.worker, |(name, _)| name);
-        let mut pauses = self
-            .windows
-            .iter()
-            .filter(|window| window.fault.kind == "worker-pause" && window.fault.targets.iter().any(|target| target == name));
-        name.starts_with(crate::record::MISBEHAVING_PREFIX)
-            || pauses.any(|pause| pause.from_us <= work.last_deed_us() && work.begun_us() - self.clock.slack_us <= pause.to_us)
+        let mut pauses = self.windows.iter().filter(|window| window.fault.kind == "worker-pause" && window.hits(work.worker));
+        work.worker.contains(crate::record::MISBEHAVING_PREFIX)
+            || pauses.any(|pause| pause.overlaps(work.begun_us() - self.clock.slack_us, work.last_deed_us()))
     }
 
-    /// Up to four faults that were in force between the two times, with their begin and their end.
+    /// Up to eight faults that were in force between the two times, with their begin and their end.
     pub(super) fn faults_between(&self, from_us: i64, to_us: i64) -> Vec<Testimony> {
-        let within = self.windows.iter().filter(|window| window.from_us <= to_us && from_us <= window.to_us);
-        let ids: BTreeSet<u64> = within.take(4).map(|window| window.fault.id).collect();
+        let within = self.windows.iter().filter(|window| window.overlaps(from_us, to_us));
+        let ids: BTreeSet<u64> = within.take(8).map(|window| window.fault.id).collect();
         let lines = self.evidence.faults.iter().filter(|fault| ids.contains(&fault.id));
         lines.map(testimony::fault).collect()
     }
@@ -190,6 +206,27 @@ impl<'e> Joined<'e> {
     /// The lease duration that the cluster was configured with.
     pub(super) fn lease_us(&self) -> i64 {
         i64::try_from(self.evidence.setup.lease_ms).unwrap_or(i64::MAX / 2000) * 1000
+    }
+
+    /// How long a lease lives after a renewal: a third longer than the setting.
+    pub(super) fn granted_lease_us(&self) -> i64 {
+        self.lease_us() / 3 * 4
+    }
+}
+
+impl Window<'_> {
+    /// True if the fault was in force at some time between the two.
+    pub(super) fn overlaps(&self, from_us: i64, to_us: i64) -> bool {
+        self.from_us <= to_us && from_us <= self.to_us
+    }
+
+    /// True if the fault hits this node or worker. A fault of `worker-1` also hits `worker-1-late`, which shares its process.
+    pub(super) fn hits(&self, name: &str) -> bool {
+        self.fault
+            .targets
+            .iter()
+            .filter_map(|target| name.strip_prefix(target.as_str()))
+            .any(|rest| rest.is_empty() || rest.starts_with(['/', '-']))
     }
 }
 
@@ -233,6 +270,12 @@ impl<'e> StepView<'e> {
     pub(super) fn of_type(&self, kind: EventType) -> impl Iterator<Item = (u32, &'e HistoryEvent)> {
         self.events.iter().copied().filter(move |(_, event)| event.r#type() == kind)
     }
+
+    /// The event that asked an attempt to stop.
+    pub(super) fn request_to_stop(&self, attempt: &Attempt<'_>) -> Option<&'e HistoryEvent> {
+        let live = attempt.leased.sequence..attempt.ended.map_or(u64::MAX, |ended| ended.sequence);
+        self.of_type(EventType::StepCancelRequested).map(|(_, event)| event).find(|event| live.contains(&event.sequence))
+    }
 }
 
 impl Attempt<'_> {
@@ -255,6 +298,11 @@ impl<'e> Execution<'e> {
 
     pub(super) fn testimony(&self) -> impl Iterator<Item = Testimony> {
         self.lines().map(testimony::ledger)
+    }
+
+    /// The outcome that the worker wrote; empty if it wrote none.
+    pub(super) fn outcome(&self) -> &'e str {
+        self.end.map_or("", |end| &end.outcome)
     }
 
     /// Time of the first ledger line.
@@ -368,7 +416,10 @@ fn windows(faults: &[Fault]) -> Vec<Window<'_>> {
     let ends: BTreeMap<u64, i64> =
         faults.iter().filter(|fault| fault.phase == FaultPhase::Healed).map(|fault| (fault.id, signed(fault.at_us))).collect();
     let begun = faults.iter().filter(|fault| matches!(fault.phase, FaultPhase::Installed | FaultPhase::Indeterminate));
-    begun.map(|fault| Window { fault, from_us: signed(fault.at_us), to_us: ends.get(&fault.id).copied().unwrap_or(i64::MAX) }).collect()
+    let end = |fault: &Fault| if MOMENTARY.contains(&fault.kind.as_str()) { signed(fault.at_us) } else { i64::MAX };
+    begun
+        .map(|fault| Window { fault, from_us: signed(fault.at_us), to_us: ends.get(&fault.id).copied().unwrap_or_else(|| end(fault)) })
+        .collect()
 }
 
 /// A start operation with the fields of its call.

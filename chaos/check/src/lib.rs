@@ -8,18 +8,23 @@
 //! is unknown, else `valid`. The coverage check (I18) makes it `unknown` if the experiment tested
 //! less than it promised. A checker that examined no facts never answers `valid`.
 //!
+//! No fault turns an invariant off. An excuse covers one fact, names its cause, and is counted.
+//!
 //! The checkers share no code with the engine, so that a mistake in the engine can't hide itself.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod causes;
 pub mod coverage;
 mod demand;
 mod findings;
 pub mod invariants;
 mod joined;
 mod path;
+mod predicted;
 pub mod recheck;
 pub mod record;
+mod requests;
 mod standing;
 mod testimony;
 pub mod verdict;

@@ -228,14 +228,12 @@ const MUTATIONS: [(&str, Mutation); 18] = [
         let (run, position) = pick_event(evidence, chance, |event| {
             event.r#type() == EventType::AttemptEnded && event.outcome == "failed" && event.step == "a"
         })?;
-        // Together with a fault of nodes alone, the additional attempt would violate I5, too.
-        evidence.faults.clear();
         change(evidence, &run, |run| remark(run, position));
         Some(&["I4"])
     }),
     ("a dead node repeats a step", |evidence, chance| {
         // Only faults of nodes remain, so none explains a lost worker.
-        evidence.faults.retain(|fault| fault.of_servers_only());
+        evidence.faults.retain(|fault| !fault.kind.starts_with("worker"));
         if evidence.faults.is_empty() || !evidence.ledger.iter().any(|line| line.event == LedgerEvent::Begin) {
             return None;
         }

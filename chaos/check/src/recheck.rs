@@ -61,10 +61,24 @@ fn write_human(results: &Results, text: &mut String) -> std::fmt::Result {
     let commit = if results.commit.is_empty() { "unknown" } else { &results.commit };
     writeln!(text, "{}: seed {}, commit {commit}\n", results.title, results.seed)?;
     let width = results.invariants.iter().map(|result| result.title.chars().count()).max().unwrap_or(0);
-    writeln!(text, "{:<4} {:<width$}  {:<14} {:>8} {:>10}", "", "invariant", "verdict", "facts", "violations")?;
+    writeln!(text, "{:<4} {:<width$}  {:<14} {:>8} {:>10} {:>8}", "", "invariant", "verdict", "facts", "violations", "excused")?;
     for result in &results.invariants {
         let (verdict, facts, violations) = (result.verdict.name(), result.checked, result.violated);
-        writeln!(text, "{:<4} {:<width$}  {verdict:<14} {facts:>8} {violations:>10}", result.id, result.title)?;
+        writeln!(
+            text,
+            "{:<4} {:<width$}  {verdict:<14} {facts:>8} {violations:>10} {:>8}",
+            result.id,
+            result.title,
+            result.excused_count()
+        )?;
+    }
+    if results.invariants.iter().any(|result| !result.excused.is_empty()) {
+        writeln!(text, "\nExcused")?;
+        for result in &results.invariants {
+            for (cause, count) in &result.excused {
+                writeln!(text, "  {:<4} {count:>6}  {cause}", result.id)?;
+            }
+        }
     }
     for result in results.invariants.iter().filter(|result| result.violated > 0) {
         writeln!(text, "\n{} is violated: {}", result.id, result.title)?;
@@ -123,12 +137,14 @@ mod tests {
     use super::*;
     use crate::testing::Scene;
 
-    /// A step is executed again although only a node died. One compensation was promised, and none
-    /// happened.
+    /// A step is executed again although only a node died, and again because its worker froze. One compensation was
+    /// promised, and none happened.
     fn results() -> Results {
         let mut scene = Scene::new();
         let run = scene.start("order-7", "w");
         scene.leader_fault("kill", "node-1", 4_000);
+        scene.abandon(&run, "charge", 31_000);
+        scene.fault("worker-pause", "worker-1", 40_000);
         scene.abandon(&run, "charge", 31_000);
         scene.task(&run, "charge");
         scene.succeed(&run);

@@ -9,7 +9,7 @@ use quorus_proto::v1::{EventType, Failure, HistoryEvent, Payload, Principal, Run
 use quorus_sdk::{LedgerEntry, LedgerEvent, content_digest};
 
 use super::{judge, standing, verdict::InvariantResult, verdict::Verdict};
-use crate::record::{Answer, Call, Ending, Evidence, Fault, FaultPhase, Operation, RecordedRun, Replica, Shape};
+use crate::record::{Answer, Call, Ending, Evidence, Fault, FaultPhase, Operation, Probe, RecordedRun, Replica, Shape};
 
 const WALL_AT_ZERO_MS: i64 = 1_700_000_000_000;
 
@@ -348,6 +348,22 @@ impl Scene {
         self.call(Call::Terminate { run_id }, Ending::Ok(Answer::default()));
     }
 
+    /// Pauses or resumes a run.
+    pub(super) fn pause(&mut self, uid: &str, pauses: bool) {
+        self.push(uid, event(if pauses { EventType::RunPaused } else { EventType::RunResumed }));
+        let (answer, run_id) = (self.answer(uid), self.run_id(uid));
+        self.call(if pauses { Call::Pause { run_id } } else { Call::Resume { run_id } }, Ending::Ok(answer));
+    }
+
+    /// Adds a repair that reopens the run in a phase, and predicts its next status.
+    pub(super) fn repair(&mut self, uid: &str, repair: &str, phase: &str, then: RunStatus) {
+        let (repair, reason) = (repair.to_owned(), format!("at {}", self.now_ms));
+        self.push(uid, event(EventType::Repaired).set(|event| (event.repair, event.reason) = (repair.clone(), reason.clone())));
+        self.push(uid, event(EventType::RunReopened).phase(phase));
+        let (run_id, then) = (self.run_id(uid), crate::record::Prediction::of(then));
+        self.call(Call::Repair { run_id, repair, step: String::new(), reason, then }, Ending::Ok(Answer::default()));
+    }
+
     /// Adds a read whose answer is correct.
     pub(super) fn get(&mut self, uid: &str, stale: bool) {
         let answer = self.answer(uid);
@@ -388,6 +404,12 @@ impl Scene {
     /// Adds a fault that is in force from now on for `lasts_ms`.
     pub(super) fn fault(&mut self, kind: &str, target: &str, lasts_ms: u64) {
         self.fault_on(kind, target, lasts_ms, Vec::new());
+    }
+
+    /// Adds probes of a shard that get no answer from now on for `lasts_ms`.
+    pub(super) fn outage(&mut self, shard: u32, lasts_ms: u64) {
+        let probe = |ms: u64| Probe { shards: vec![shard], sent_us: ms * 1000, ended_us: (ms + 6_000) * 1000, answered: false };
+        self.evidence.probes.extend((self.now_ms..self.now_ms + lasts_ms).step_by(6_000).map(probe));
     }
 
     /// Adds a fault on the leader of the shard.

@@ -3,6 +3,8 @@
 //! Invariant: `violated` beats `unknown`, which beats `valid`. An invariant with no facts to
 //! examine is `unknown` or `not applicable`, never `valid`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::coverage::Coverage;
@@ -59,13 +61,14 @@ impl Results {
             self.verdict = Verdict::Violated;
         }
         self.invariants.push(result);
+        self.invariants.sort_by_key(|result| (result.id.len(), result.id.clone()));
     }
 }
 
 /// The result of one invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvariantResult {
-    /// `I1` to `I23`.
+    /// Such as `I7`.
     pub id: String,
     /// The invariant in a few words.
     pub title: String,
@@ -76,10 +79,20 @@ pub struct InvariantResult {
     pub reason: String,
     /// How many facts were examined.
     pub checked: u64,
+    /// How many further facts were excused, by cause.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub excused: BTreeMap<String, u64>,
     /// How many violations were found.
     pub violated: u64,
     /// The first violations; `violated` counts all of them.
     pub violations: Vec<Counterexample>,
+}
+
+impl InvariantResult {
+    /// How many facts were excused.
+    pub fn excused_count(&self) -> u64 {
+        self.excused.values().sum()
+    }
 }
 
 /// A counterexample: facts that can't all be true if the invariant holds.

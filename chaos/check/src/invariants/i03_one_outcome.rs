@@ -7,14 +7,13 @@
 //! - `a` ends at most once, and after its grant;
 //! - if a worker executed `a` and the history records it as succeeded: the ledger has an `end` of
 //!   `a` as succeeded, with the digest of the recorded output;
-//! - if the history records `a` as failed, and the failure is not one that the cluster itself
-//!   creates: the ledger has an `end` of `a` as failed, or `a` has no `begin` and did nothing;
+//! - if the history records `a` as failed or suspended: the ledger has such an `end` of `a`, or `a` has no `begin` and did
+//!   nothing. A failure is excused if the cluster has refused what the worker reported, such as a large output;
 //! - if the ledger's `end` of `a` says failed, the history does not record `a` as succeeded;
 //! - if an attempt made `(s, g)` succeed, the step's output is the output of that attempt.
 //!
-//! Sources: histories, ledger. Limits: attempts of the nodes' built-in workers have no ledger.
-//! Without any ledger only the history is judged. I13 compares replicas; I10 compares what clients
-//! saw.
+//! Sources: histories, ledger. Limits: the nodes' built-in workers have a ledger only in a simulation.
+//! Without any ledger the verdict is unknown. I13 compares replicas; I10 compares what clients saw.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +37,11 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         for (step, view) in &run.steps {
             step_ends(joined, run, step, view, findings);
             attempt_ends(joined, run, step, view, findings);
-            for attempt in view.attempts.iter().filter(|attempt| !attempt.is_builtin()) {
+            for attempt in view
+                .attempts
+                .iter()
+                .filter(|attempt| !attempt.is_builtin() || joined.evidence.setup.simulated || joined.evidence.setup.simulated)
+            {
                 as_the_worker_says(joined, run, step, attempt, findings);
             }
         }
@@ -132,7 +135,10 @@ fn is_nothing(digest: &str) -> bool {
 }
 
 fn as_the_worker_says(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attempt: &Attempt<'_>, findings: &mut Findings) {
-    let Some(ended) = attempt.ended.filter(|_| !joined.evidence.ledger.is_empty()) else { return };
+    let Some(ended) = attempt.ended else { return };
+    if joined.evidence.ledger.is_empty() {
+        return findings.unknown("workers got tasks, and there is no ledger");
+    }
     let mine = |known: &&crate::joined::Execution<'_>| known.attempt == ended.attempt && known.token == attempt.leased.token;
     let executions: Vec<_> = joined.executed.get(&(run.uid(), step)).into_iter().flatten().filter(mine).collect();
     let ends: Vec<_> = executions.iter().filter_map(|execution| execution.end).collect();
@@ -154,9 +160,14 @@ fn as_the_worker_says(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attemp
                 failure.is_some_and(|failure| failure.r#type.starts_with(MADE_BY_CLUSTER) || failure.r#type == "OutputTooLarge");
             let not_begun = executions.is_empty() && failure.is_some_and(|failure| failure.nothing_done);
             let said = ends.iter().any(|end| matches!(end.outcome.as_str(), "failed" | "lost"));
-            (!said && !by_cluster && !not_begun).then_some("recorded as failed, but no ledger says so")
+            if !said && by_cluster && !ends.is_empty() {
+                return findings.excused("the cluster refused the reported result");
+            }
+            (!said && !not_begun).then_some("recorded as failed, but no ledger says so")
         }
-        _ => None,
+        "suspended" => (!ends.iter().any(|end| matches!(end.outcome.as_str(), "suspended" | "lost")))
+            .then_some("recorded as suspended, but no ledger says so"),
+        _ => return,
     };
     findings.expect(summary.is_none(), || {
         Counterexample::new(run.name(), summary.unwrap_or_default())
@@ -217,6 +228,14 @@ mod tests {
         assert_only(&evidence, &["I3"]);
         let mut evidence = legal();
         evidence.ledger.retain(|line| line.event != LedgerEvent::End || line.outcome != "failed");
+        assert_only(&evidence, &["I3"]);
+    }
+
+    #[test]
+    fn the_cluster_may_not_fail_an_attempt_that_has_reported_nothing() {
+        let mut evidence = legal();
+        evidence.ledger.retain(|line| line.outcome != "failed");
+        each_event(&mut evidence, |event| event.failure.iter_mut().for_each(|failure| failure.r#type = "QuorusAbandoned".to_owned()));
         assert_only(&evidence, &["I3"]);
     }
 

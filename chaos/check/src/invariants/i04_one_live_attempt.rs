@@ -5,19 +5,12 @@
 //!   grant is the sequence of its event, so tokens rise strictly within a run, across leaders. The
 //!   attempt numbers of `s` rise strictly.
 //! - (b, `apart`) `a` wrote nothing in the ledger (begin, effect, end as succeeded or failed) after
-//!   the begin of `b`. Exceptions: a fault hit the worker of `a` itself after it began `a`; or `a`
-//!   was timed out or cancelled, which its worker learns a moment later.
-//! - (c, `by_itself`) if `a` was abandoned because its worker was lost, and no fault hit that
-//!   worker: `a` wrote nothing in the ledger after that record, within the clock bound and a
-//!   margin.
-//! - (d, `in_its_time`) if `a` was abandoned because its worker was lost, and no fault hit that
-//!   worker from a moment before the grant on: at least a whole lease lies between the grant and
-//!   that record, within the clock bound and a margin. The moment before the grant matters because
-//!   a task can be granted to a worker process that has just died; its successor then reports that.
-//!   If no process has begun `a`, the death may be half a minute ago: a leader can need that long to
-//!   notice a connection whose end did not get through.
-//!   The nodes' built-in workers are exempt, since they die with their node. If any clock was out
-//!   of its bound, (d) is not judged.
+//!   the begin of `b`. It is excused if a worker was frozen, or if `a` was timed out or cancelled, which its worker learns later.
+//! - (c, `by_itself`) if `a` was abandoned, it wrote nothing in the ledger after that record, within the clock bound and a
+//!   margin. If it was timed out or cancelled, it has the life of one renewal more. A frozen worker is excused. One that is only
+//!   cut off must stop by its own clock, unless the fault has delayed the task on its way.
+//! - (d, `in_its_time`) if `a` was abandoned, at least a whole lease lies between the grant and that record, within the clock
+//!   bound and a margin. Only the end of its worker's process is an excuse. A clock that jumps is none: nodes ignore its time.
 //!
 //! Sources: histories, ledger, faults. Limits: the log does not have the renewals of leases. So (b)
 //! and (c) judge by the time at which the history recorded the loss, not by the deadline that the
@@ -26,15 +19,13 @@
 use quorus_proto::v1::EventType;
 
 use crate::{
+    causes::Lease,
     findings::{Findings, Invariant},
     joined::{Attempt, Execution, Joined, RunView, StepView},
     verdict::Counterexample,
 };
 
 pub(crate) const INVARIANT: Invariant = Invariant { id: "I4", title: "leases are disjoint, tokens rise, lost workers stop", check };
-
-/// For how long a node may take a dead connection for alive.
-const DEAD_CONNECTION_US: i64 = 30_000_000;
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values() {
@@ -89,62 +80,68 @@ fn apart(
     findings: &mut Findings,
 ) {
     let overlaps = first.last_deed_us() > second.begun_us();
-    let excused = overlaps && {
-        let outcome = attempt_of(view, first).map_or("", Attempt::outcome);
-        joined.worker_was_hit(first.worker, first.begun_us(), second.begun_us()) || matches!(outcome, "timed_out" | "cancelled")
+    let cause = || {
+        let was_stopped = matches!(attempt_of(view, first).map_or("", Attempt::outcome), "timed_out" | "cancelled");
+        let older = if first.token < second.token { first } else { second };
+        cause_of_late_work(joined, view, older).or(was_stopped.then_some("the earlier attempt was being stopped"))
     };
-    findings.expect(!overlaps || excused, || {
-        Counterexample::new(
-            run.name(),
-            "two attempts of a step were executed at the same time, though nothing had happened to the first worker",
-        )
-        .step(step)
-        .with(first.testimony().chain(second.testimony()))
-        .with(history(joined, view, [first, second]))
-        .with(joined.faults_between(first.begun_us(), second.begun_us()))
+    findings.expect_or_excuse(!overlaps, cause, || {
+        Counterexample::new(run.name(), "two attempts of a step were executed at the same time")
+            .step(step)
+            .with(first.testimony().chain(second.testimony()))
+            .with(history(joined, view, [first, second]))
+            .with(joined.faults_between(first.begun_us(), second.begun_us()))
     });
 }
 
 fn by_itself(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>, execution: &Execution<'_>, findings: &mut Findings) {
     let Some(attempt) = attempt_of(view, execution) else { return };
-    let Some(ended) = attempt.ended.filter(|ended| ended.outcome == "abandoned") else { return };
-    let lost_at = joined.clock.at_us(ended);
+    let Some(ended) = attempt.ended else { return };
+    let lost_at = match attempt.outcome() {
+        "abandoned" => joined.clock.at_us(ended),
+        "timed_out" | "cancelled" => joined.clock.at_us(ended) + joined.granted_lease_us(),
+        _ => return,
+    };
     let late = execution.last_deed_us() > lost_at + joined.clock.slack_us;
-    findings.expect(!late || joined.worker_was_hit(execution.worker, execution.begun_us(), lost_at), || {
-        Counterexample::new(run.name(), "a worker to which nothing had happened went on after its lease was over")
-            .step(step)
-            .with(execution.testimony())
-            .with(history(joined, view, [execution]))
-            .with(joined.faults_between(execution.begun_us(), lost_at))
-    });
+    findings.expect_or_excuse(
+        !late,
+        || cause_of_late_work(joined, view, execution),
+        || {
+            Counterexample::new(run.name(), "a worker went on after its lease was over")
+                .step(step)
+                .with(execution.testimony())
+                .with(history(joined, view, [execution]))
+                .with(joined.faults_between(execution.begun_us(), lost_at))
+        },
+    );
 }
 
 fn in_its_time(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attempt: &Attempt<'_>, findings: &mut Findings) {
-    let Some(ended) = attempt.ended.filter(|ended| ended.outcome == "abandoned" && !attempt.is_builtin()) else { return };
-    if joined.windows.iter().any(|window| window.fault.kind.contains("clock-jump")) {
-        return;
-    }
+    let Some(ended) = attempt.ended.filter(|ended| ended.outcome == "abandoned") else { return };
     let (granted_at, lost_at) = (joined.clock.at_us(attempt.leased), joined.clock.at_us(ended));
     let early = lost_at - granted_at < joined.lease_us() - joined.clock.slack_us;
-    let was_hit = joined.worker_was_hit(&attempt.leased.worker, granted_at - joined.clock.slack_us, lost_at);
-    findings.expect(!early || was_hit || went_to_a_dead_process(joined, run, step, attempt), || {
-        Counterexample::new(run.name(), "an attempt was given up before its lease could be over, though nothing had happened to its worker")
-            .step(step)
-            .with([joined.clock.event(attempt.leased), joined.clock.event(ended)])
-            .with(joined.executions(run.uid(), step).iter().flat_map(|execution| execution.testimony()))
-            .with(joined.faults_between(granted_at, lost_at))
-    });
+    findings.expect_or_excuse(
+        !early,
+        || Lease::of(joined, run, attempt).end_of_holder(),
+        || {
+            Counterexample::new(run.name(), "an attempt was given up before its lease could be over, though its worker was alive")
+                .step(step)
+                .with([joined.clock.event(attempt.leased), joined.clock.event(ended)])
+                .with(joined.executions(run.uid(), step).iter().flat_map(|execution| execution.testimony()))
+                .with(joined.faults_between(granted_at, lost_at))
+        },
+    );
 }
 
-/// True if no process has begun the attempt, and one of its worker died so lately that the leader may not have known.
-fn went_to_a_dead_process(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attempt: &Attempt<'_>) -> bool {
-    let granted_at = joined.clock.at_us(attempt.leased);
-    let has_died = joined.windows.iter().any(|window| {
-        matches!(window.fault.kind.as_str(), "worker-kill" | "region-lost")
-            && window.fault.targets.contains(&attempt.leased.worker)
-            && (granted_at - DEAD_CONNECTION_US..=granted_at).contains(&window.from_us)
-    });
-    has_died && !joined.executions(run.uid(), step).iter().any(|execution| execution.token == attempt.leased.token)
+/// Why a worker could not know that its lease was over.
+fn cause_of_late_work(joined: &Joined<'_>, view: &StepView<'_>, work: &Execution<'_>) -> Option<&'static str> {
+    if joined.cannot_stop(work) {
+        return Some("its worker was frozen, or misbehaves on purpose");
+    }
+    // A worker assumes that its task was on its way for at most a quarter of the granted lease.
+    let granted_us = joined.clock.at_us(attempt_of(view, work)?.leased);
+    let is_delayed = work.begun_us() - granted_us > joined.granted_lease_us() / 4;
+    (is_delayed && joined.worker_was_hit(work.worker, granted_us, work.begun_us())).then_some("a fault of its worker delayed the task")
 }
 
 fn attempt_of<'v, 'e>(view: &'v StepView<'e>, execution: &Execution<'_>) -> Option<&'v Attempt<'e>> {
@@ -191,36 +188,20 @@ mod tests {
 
     #[test]
     fn a_lease_that_is_given_up_before_its_time_is_found() {
-        let early = |fault: &str, after_ms: u64| {
+        let early = |kind: &str, target: &str, after_ms: u64| {
             let mut scene = Scene::new();
             let run = scene.start("r", "w");
-            // The fault hits a worker, so that I5, which only judges faults of nodes, does not
-            // apply.
-            scene.fault("worker-pause", fault, 40_000);
+            scene.fault(kind, target, 40_000);
             scene.abandon(&run, "a", after_ms);
             scene.task(&run, "a");
             scene.succeed(&run);
             scene.evidence()
         };
-        assert_only(&early("worker-9", 29_000), &["I4"]);
-        assert_only(&early("worker-1", 29_000), &[]);
-        assert_only(&early("worker-9", 29_600), &[]);
-    }
-
-    #[test]
-    fn a_grant_to_a_process_that_has_just_died_may_be_given_up_at_once() {
-        let killed_before = |ms: u64| {
-            let mut scene = Scene::new();
-            let run = scene.start("r", "w");
-            scene.fault("worker-kill", "worker-1", 1_000);
-            scene.pass(1_000 + ms);
-            scene.abandon(&run, "a", 50);
-            scene.task(&run, "a");
-            scene.succeed(&run);
-            scene.evidence()
-        };
-        assert_only(&killed_before(100), &[]);
-        assert_only(&killed_before(5_000), &["I4"]);
+        assert_only(&early("worker-pause", "worker-1", 29_000), &["I4"]);
+        assert_only(&early("worker-pause", "worker-1", 29_600), &[]);
+        assert_only(&early("worker-kill", "worker-1", 50), &[]);
+        assert_only(&early("worker-kill", "worker-9", 50), &["I4", "I5"]);
+        assert_only(&early("clock-jump", "node-1", 50), &["I4", "I5"]);
     }
 
     #[test]
@@ -238,8 +219,8 @@ mod tests {
             evidence
         };
         assert_only(&hit_before("worker-kill", 20_000), &[]);
-        assert_only(&hit_before("worker-kill", 40_000), &["I4"]);
-        assert_only(&hit_before("worker-pause", 20_000), &["I4"]);
+        assert_only(&hit_before("worker-kill", 40_000), &["I4", "I5"]);
+        assert_only(&hit_before("worker-pause", 20_000), &["I4", "I5"]);
     }
 
     #[test]
@@ -264,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deed_after_the_next_begin_needs_a_fault_of_the_worker() {
+    fn a_deed_after_the_next_begin_needs_a_frozen_worker() {
         let late = |mut evidence: Evidence| {
             let begun = evidence.ledger.iter().find(|line| line.attempt == 2).unwrap().mono_us;
             let mut effect = evidence.ledger.iter().find(|line| line.attempt == 1).unwrap().clone();
@@ -274,8 +255,11 @@ mod tests {
             evidence
         };
         assert_only(&late(abandoned(Some("worker-1"))), &[]);
-        assert_only(&late(abandoned(Some("worker-9"))), &["I4"]);
-        assert_only(&late(abandoned(None)), &["I4"]);
+        assert_only(&late(abandoned(Some("worker-9"))), &["I4", "I5"]);
+        assert_only(&late(abandoned(None)), &["I4", "I5"]);
+        let mut cut_off = abandoned(Some("worker-1"));
+        cut_off.faults.iter_mut().for_each(|fault| fault.kind = "worker-cut".to_owned());
+        assert_only(&late(cut_off), &["I4"]);
     }
 
     #[test]

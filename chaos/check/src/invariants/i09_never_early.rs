@@ -9,22 +9,23 @@
 //! - the timeout of an attempt, of a queued task, of a step that waits for a signal or an approval,
 //!   and of a run, with its recorded deadline.
 //!
-//! By the experiment's clock, which is independent of the nodes' clocks, within the clock bound and
-//! a margin:
+//! By the experiment's clock, which is independent of the nodes' clocks. A pause that is short by less than the clock
+//! bound is excused if a clock was changed, or a fault may have changed the leader, during that pause:
 //! - a step after a wait of length `w` begins at least `w` after everything that the wait needs has
 //!   ended;
 //! - an attempt begins at least the recorded pause after the end of the previous one;
-//! - the recorded times are right: no grant is recorded later than its worker began, no reported
+//! - within the clock bound and a margin, the recorded times are right:
+//!   no grant is recorded later than its worker began, no reported
 //!   end earlier than its worker wrote it, and no event later than the export. Without this check a
 //!   leader whose clock is a day ahead would pass: it fires nothing early by its own clock, but its
 //!   timers then sleep for a day.
 //!
 //! By the shape:
-//! - the pause after a failed attempt is at least as long as the shape says;
-//! - a generation has at most as many failed attempts as the shape allows.
+//! - a wait, and the pause after a failed attempt, is at least as long as the shape says;
+//! - a generation has at most as many failed attempts as the shape allows. A function counts anew after each wait.
 //!
 //! Sources: histories, ledger, shapes. Limits: deadlines that the history does not show (of a whole
-//! step with attempts, and of heartbeats) are not judged. Late timers are not judged, either,
+//! step with attempts, and of heartbeats) are judged only if the shape has them. Late timers are not judged,
 //! except those that are overdue at the end (I6).
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use std::collections::BTreeMap;
 use quorus_proto::v1::{EventType, HistoryEvent};
 
 use crate::{
+    causes,
     findings::{Findings, Invariant},
     joined::{Joined, RunView, StepView},
     path,
@@ -41,6 +43,9 @@ use crate::{
 
 pub(crate) const INVARIANT: Invariant = Invariant { id: "I9", title: "timers, retries and timeouts are never early", check };
 
+/// Nodes count whole milliseconds, and read their clock once for several commands.
+const RESOLUTION_US: i64 = 10_000;
+
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values() {
         run_timeout(joined, run, findings);
@@ -48,6 +53,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         for (step, view) in &run.steps {
             fired(joined, run, step, view, findings);
             timed_out(joined, run, step, view, findings);
+            planned_timeouts(joined, run, step, view, findings);
             retries(joined, run, step, view, findings);
             outside(joined, run, step, findings);
             recorded_right(joined, run, step, view, findings);
@@ -78,17 +84,42 @@ fn fired(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>
     for (_, event) in &view.events {
         match event.r#type() {
             EventType::StepWaiting | EventType::ScopeRetried => armed = Some(event),
-            EventType::AttemptEnded => armed = event.due_at.as_ref().map(|_| *event),
+            EventType::AttemptEnded => armed = Some(*event),
             // An operator or a cancel ended the step, so its timer did not fire.
             EventType::StepEnded if event.step_status() != quorus_proto::v1::StepStatus::Succeeded => armed = None,
-            EventType::StepReopened | EventType::PhaseChanged | EventType::Repaired | EventType::AttentionRequested => {}
-            _ => {
-                if let Some(armed) = armed.take() {
-                    early(joined, run, step, "a wait or a pause was over", armed, event, findings);
+            // A function got what it waited for.
+            EventType::SignalConsumed | EventType::ChildEnded => armed = armed.filter(|armed| armed.outcome != "suspended"),
+            EventType::ChildRequested | EventType::StepAwaiting if armed.is_some_and(|armed| armed.outcome == "suspended") => {}
+            EventType::StepQueued
+            | EventType::StepLeased
+            | EventType::StepAwaiting
+            | EventType::StepEnded
+            | EventType::ScopeStarted
+            | EventType::ChildRequested => match armed.take() {
+                Some(armed) if due_ms(armed) > Some(wall_ms(event)) && was_repaired(run, view, armed, event) => {
+                    findings.excused("a person began the step again")
                 }
-            }
+                Some(armed) => early(joined, run, step, "a wait or a pause was over", armed, event, findings),
+                None => {}
+            },
+            _ => {}
         }
     }
+    let Some(planned) = run.planned(step).filter(|planned| planned.wait_ms > 0 && path::undoes(step).is_none()) else { return };
+    for (_, event) in view.of_type(EventType::StepWaiting) {
+        let wait_ms = due_ms(event).map_or(0, |due| due - wall_ms(event));
+        findings.expect(wait_ms >= signed(planned.wait_ms), || {
+            Counterexample::new(run.name(), format!("a wait of {} ms was set to {wait_ms} ms", planned.wait_ms))
+                .step(step)
+                .with([joined.clock.event(event)])
+        });
+    }
+}
+
+/// True if a repair has reopened the step between the two events.
+fn was_repaired(run: &RunView<'_>, view: &StepView<'_>, from: &HistoryEvent, to: &HistoryEvent) -> bool {
+    let is_between = |event: &HistoryEvent| (from.sequence..to.sequence).contains(&event.sequence);
+    run.of_type(EventType::Repaired).any(is_between) && view.of_type(EventType::StepReopened).any(|(_, event)| is_between(event))
 }
 
 fn failure(event: &HistoryEvent) -> &str {
@@ -98,7 +129,8 @@ fn failure(event: &HistoryEvent) -> &str {
 fn timed_out(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>, findings: &mut Findings) {
     for attempt in &view.attempts {
         if let Some(ended) = attempt.ended.filter(|ended| ended.outcome == "timed_out" && failure(ended) == "QuorusAttemptTimeout") {
-            early(joined, run, step, "an attempt ran out of time", attempt.leased, ended, findings);
+            let fired = view.request_to_stop(attempt).unwrap_or(ended);
+            early(joined, run, step, "an attempt ran out of time", attempt.leased, fired, findings);
         }
     }
     let mut last: BTreeMap<&str, &HistoryEvent> = BTreeMap::new();
@@ -113,6 +145,23 @@ fn timed_out(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView
             }
             _ => {}
         }
+    }
+}
+
+/// Checks the timeouts whose deadlines the history does not show.
+fn planned_timeouts(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>, findings: &mut Findings) {
+    let Some((planned, (_, first))) = run.planned(step).zip(view.events.first()).filter(|_| path::undoes(step).is_none()) else { return };
+    for (_, event) in &view.events {
+        let is_due = match failure(event) {
+            "QuorusStepTimeout" if planned.timeout_ms > 0 => wall_ms(event) >= wall_ms(first) + signed(planned.timeout_ms),
+            "QuorusHeartbeatTimeout" if planned.reports_progress => false,
+            _ => continue,
+        };
+        findings.expect(is_due, || {
+            Counterexample::new(run.name(), "a timeout fired that was not due")
+                .step(step)
+                .with([*first, *event].map(|at| joined.clock.event(at)))
+        });
     }
 }
 
@@ -135,10 +184,11 @@ fn run_timeout(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings) 
 /// Checks the pauses between attempts, and the number of failed attempts, against the shape.
 fn retries(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>, findings: &mut Findings) {
     let Some(planned) = run.planned(step).filter(|_| path::undoes(step).is_none()) else { return };
-    let mut failed: BTreeMap<u32, Vec<&HistoryEvent>> = BTreeMap::new();
+    let mut failed: BTreeMap<(u32, usize), Vec<&HistoryEvent>> = BTreeMap::new();
     for (position, attempt) in view.attempts.iter().enumerate() {
         let Some(ended) = attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "failed" | "timed_out")) else { continue };
-        failed.entry(attempt.generation).or_default().push(ended);
+        let waits = view.attempts[..position].iter().filter(|earlier| earlier.outcome() == "suspended").count();
+        failed.entry((attempt.generation, waits)).or_default().push(ended);
         let next = view.attempts.get(position + 1).filter(|next| next.generation == attempt.generation);
         if let Some(next) = next.filter(|_| planned.retry_after_ms > 0) {
             let pause = due_ms(ended).map_or(0, |due| due - wall_ms(ended));
@@ -165,13 +215,13 @@ fn retries(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'
 fn outside(joined: &Joined<'_>, run: &RunView<'_>, step: &str, findings: &mut Findings) {
     let Some(executions) = joined.executed.get(&(run.uid(), step)) else { return };
     let Some(view) = run.steps.get(step) else { return };
-    for attempt in &view.attempts {
+    for pair in view.attempts.windows(2).filter(|pair| pair[0].generation == pair[1].generation) {
+        let attempt = &pair[0];
         let Some((ended, due)) = attempt.ended.and_then(|ended| Some((ended, due_ms(ended)?))) else { continue };
         // Only if the worker itself reported the outcome does the pause start at the worker's
-        // ledger line.
-        let reported = matches!(ended.outcome.as_str(), "failed" | "released" | "suspended");
-        let last = executions.iter().find(|known| known.token == attempt.leased.token).filter(|_| reported);
-        let next = executions.iter().find(|known| known.token > attempt.leased.token);
+        // ledger line. A function may be woken before its time; I30 judges its waits.
+        let reported = matches!(ended.outcome.as_str(), "failed" | "released");
+        let (last, next) = (joined.execution(run, attempt).filter(|_| reported), joined.execution(run, &pair[1]));
         let (Some(last), Some(next)) = (last, next) else { continue };
         let Some(end) = last.end else { continue };
         apart(joined, run, step, due - wall_ms(ended), signed(end.mono_us), next.begun_us(), "the next attempt began", findings, || {
@@ -259,7 +309,15 @@ fn apart(
     evidence: impl FnOnce() -> Vec<crate::verdict::Testimony>,
 ) {
     let passed = to_us - from_us;
-    findings.expect(passed + joined.clock.slack_us >= pause_ms * 1000, || {
+    let missing_us = pause_ms * 1000 - passed - RESOLUTION_US;
+    let cause = || {
+        let was_set = joined.windows.iter().any(|window| {
+            window.fault.kind == "clock-offset" && window.overlaps(from_us - joined.clock.slack_us, to_us + joined.clock.slack_us)
+        });
+        let is_within_bound = missing_us <= signed(joined.evidence.setup.clock_bound_ms).saturating_mul(1000);
+        (is_within_bound && (was_set || causes::nodes_were_hit(joined, from_us, to_us))).then_some("clocks differed within their bound")
+    };
+    findings.expect_or_excuse(missing_us <= 0, cause, || {
         Counterexample::new(run.name(), format!("{what} after {} ms, the pause was {pause_ms} ms", passed / 1000))
             .step(step)
             .with(evidence())
@@ -272,7 +330,7 @@ mod tests {
 
     use crate::{
         record::{Evidence, Shape, StepShape},
-        testing::{Scene, assert_only, event},
+        testing::{Scene, assert_only, event, result},
     };
 
     fn shape() -> Shape {
@@ -308,8 +366,35 @@ mod tests {
     fn a_wait_that_ends_early_in_the_log_or_for_the_world_is_found() {
         assert_only(&waited(5_000, 5_000), &[]);
         assert_only(&waited(5_000, 4_998), &["I9"]);
-        // By the history the wait was due. By the experiment's clock five seconds had not passed.
-        assert_only(&waited(1_000, 1_000), &["I9"]);
+        assert_only(&waited(4_999, 5_000), &["I9"]);
+    }
+
+    #[test]
+    fn a_short_pause_needs_a_fault_and_stays_within_the_clock_bound() {
+        for (kind, missing_ms, expected) in [("worker-cut", 100, (1, 0)), ("clock-offset", 100, (0, 1)), ("clock-offset", 600, (1, 0))] {
+            let mut scene = Scene::new();
+            let run = scene.start("r", "w");
+            scene.fault(kind, "node-1", 5_000);
+            scene.fail_attempt(&run, "a", 1_000);
+            scene.task(&run, "a");
+            let mut evidence = scene.evidence();
+            evidence.ledger.iter_mut().filter(|line| line.attempt == 2).for_each(|line| line.mono_us -= missing_ms * 1000);
+            let result = result(&evidence, "I9");
+            assert_eq!((result.violated, result.excused_count()), expected, "{kind}, {missing_ms} ms");
+        }
+    }
+
+    #[test]
+    fn only_its_signal_wakes_a_function_before_its_time() {
+        for (meanwhile, violated) in [(EventType::SignalConsumed, 0), (EventType::UsageReported, 1)] {
+            let mut scene = Scene::new();
+            let run = scene.start("r", "w");
+            scene.lease(&run, "a");
+            scene.push(&run, event(EventType::AttemptEnded).step("a").attempt(1).outcome("suspended").signal("go").due_in(5_000));
+            scene.push(&run, event(meanwhile).step("a"));
+            scene.task(&run, "a");
+            assert_eq!(result(&scene.evidence(), "I9").violated, violated);
+        }
     }
 
     #[test]

@@ -9,9 +9,8 @@
 //! In every history: no attempt of a step ends after a later attempt of that step was granted.
 //!
 //! Sources: operations, histories. Limits: the cluster recognises a repeated completion only while
-//! it remembers the attempt: the last 16 of a step, and only within a generation. Repeats for steps
-//! with more attempts, or that were reopened, are only held to the first rule. An operation does
-//! not have the reported outcome, so I3 compares outcomes with the ledger.
+//! it remembers the attempt: the last 16 of a step, and only within a generation. A refusal is excused
+//! if it had forgotten this attempt by then. An operation does not have the reported outcome, so I3 compares outcomes with the ledger.
 
 use quorus_proto::v1::EventType;
 
@@ -43,13 +42,26 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         let attempt = attempts.iter().find(|attempt| attempt.leased.attempt == *number && attempt.leased.token == *token);
         let by_worker =
             attempt.is_some_and(|attempt| matches!(attempt.outcome(), "succeeded" | "failed" | "released" | "suspended" | "cancelled"));
-        let remembered = view.is_some_and(|view| view.of_type(EventType::StepReopened).next().is_none()) && attempts.len() <= REMEMBERED;
+        let forgotten = || {
+            let (view, attempt) = view.zip(attempt).filter(|_| !accepted)?;
+            let answered_us = operation.acked_us().saturating_add(joined.clock.slack_us);
+            let since = |kind| {
+                view.of_type(kind)
+                    .filter(|(_, event)| event.sequence > attempt.leased.sequence && joined.clock.at_us(event) <= answered_us)
+                    .count()
+            };
+            if joined.evidence.removed_us(run_uid).is_some_and(|removed_us| testimony::signed(removed_us) <= answered_us) {
+                Some("the run had been removed")
+            } else {
+                (since(EventType::StepReopened) > 0 || since(EventType::StepLeased) >= REMEMBERED).then_some("the step had begun again")
+            }
+        };
         let summary = match (accepted, by_worker) {
             (true, false) => "an outcome was accepted for an attempt that had ended, or was never granted",
-            (false, true) if *repeated && remembered => "an outcome that had been acknowledged was refused when it was sent again",
+            (false, true) if *repeated => "an outcome that had been acknowledged was refused when it was sent again",
             _ => "",
         };
-        findings.expect(summary.is_empty(), || {
+        findings.expect_or_excuse(summary.is_empty(), forgotten, || {
             let name = joined.runs.get(run_uid.as_str()).map_or_else(|| run_uid.clone(), RunView::name);
             Counterexample::new(name, summary).step(step).with(testimony::operation(operation)).with(
                 attempts.iter().flat_map(|attempt| [Some(attempt.leased), attempt.ended]).flatten().map(|event| joined.clock.event(event)),
@@ -85,7 +97,7 @@ mod tests {
 
     use crate::{
         record::Evidence,
-        testing::{Scene, assert_only, event},
+        testing::{Scene, assert_only, event, result},
     };
 
     fn with(attempt: u32, repeated: bool, accepted: bool) -> Evidence {
@@ -114,6 +126,19 @@ mod tests {
     #[test]
     fn a_repeated_outcome_that_is_refused_is_found() {
         assert_only(&with(2, true, false), &["I12"]);
+    }
+
+    #[test]
+    fn a_new_generation_excuses_only_the_refusals_after_it() {
+        let mut scene = Scene::new();
+        let run = scene.start("r", "w");
+        scene.task(&run, "a");
+        scene.complete(&run, "a", 1, true, false);
+        scene.pass(1_000);
+        scene.push(&run, event(EventType::StepReopened).step("a"));
+        scene.complete(&run, "a", 1, true, false);
+        let result = result(&scene.evidence(), "I12");
+        assert_eq!((result.violated, result.excused_count()), (1, 1));
     }
 
     #[test]

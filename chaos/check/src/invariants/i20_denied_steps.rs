@@ -4,28 +4,29 @@
 //! - if the shape says that a policy denies the task: `i` is never queued or granted, and no ledger has a line about it;
 //! - otherwise `i` never fails with `QuorusPolicyDenied`, and neither does any compensation.
 //!
-//! Sources: histories, ledger, shapes. Limits: I8 judges whether a denied step fails when it is ready. Only seeds of the
-//! simulation have policies, and it adds this verdict to the others.
+//! Sources: histories, ledger, shapes. Limits: I8 judges whether a denied step fails when it is ready.
 
 use quorus_proto::v1::{EventType, HistoryEvent};
 
-use crate::{Counterexample, Findings, InvariantResult, joined::Joined, path, record::Evidence};
+use crate::{
+    Counterexample,
+    findings::{Findings, Invariant},
+    joined::Joined,
+    path,
+};
+
+pub(crate) const INVARIANT: Invariant = Invariant { id: "I20", title: "a denied step never has an attempt", check };
 
 /// The type of the failure of a denied step.
 const DENIED: &str = "QuorusPolicyDenied";
 
-/// Judges the steps of all runs. Also returns how often a task was denied.
-pub fn judge(evidence: &Evidence) -> (InvariantResult, u64) {
-    let joined = Joined::new(evidence);
-    let mut findings = Findings::default();
-    let mut denials = 0;
+fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values() {
         for (step, view) in &run.steps {
             let Some(shape) = run.planned(step).filter(|shape| shape.kind == "task") else { continue };
             let events = || view.events.iter().map(|(_, event)| *event);
             let told = |event: &HistoryEvent| joined.clock.event(event);
             let denied: Vec<&HistoryEvent> = events().filter(|event| is_denial(event)).collect();
-            denials += denied.len() as u64;
             if shape.denied && path::undoes(step).is_none() {
                 let given: Vec<&HistoryEvent> =
                     events().filter(|event| matches!(event.r#type(), EventType::StepQueued | EventType::StepLeased)).collect();
@@ -36,8 +37,9 @@ pub fn judge(evidence: &Evidence) -> (InvariantResult, u64) {
                         .with(given.iter().copied().map(told))
                         .with(executions.iter().flat_map(|execution| execution.testimony()))
                 });
-            } else {
-                findings.expect(denied.is_empty(), || {
+            } else if !denied.is_empty() {
+                // Other tasks are not counted, so that an experiment without a policy does not seem to have tested one.
+                findings.expect(false, || {
                     Counterexample::new(run.name(), "a step was denied that no policy may deny")
                         .step(*step)
                         .with(denied.iter().copied().map(told))
@@ -45,7 +47,6 @@ pub fn judge(evidence: &Evidence) -> (InvariantResult, u64) {
             }
         }
     }
-    (findings.into_named("I20", "a denied step never has an attempt", None), denials)
 }
 
 fn is_denial(event: &HistoryEvent) -> bool {
@@ -59,8 +60,8 @@ mod tests {
     use super::*;
     use crate::{
         Verdict,
-        record::{Shape, StepShape},
-        testing::{Scene, event},
+        record::{Evidence, Shape, StepShape},
+        testing::{Scene, event, result},
     };
 
     /// A run in which the steps `executed` succeed, and the steps `denied` are denied. Only `forbidden` should be denied.
@@ -80,13 +81,13 @@ mod tests {
     }
 
     fn violations(evidence: &Evidence) -> Vec<String> {
-        judge(evidence).0.violations.into_iter().map(|violation| violation.step).collect()
+        result(evidence, "I20").violations.into_iter().map(|violation| violation.step).collect()
     }
 
     #[test]
     fn a_denied_step_without_an_attempt_is_valid_and_counted() {
-        let (result, denials) = judge(&evidence(&["a", "a:compensate"], &["forbidden"]));
-        assert_eq!((result.verdict, result.checked, denials), (Verdict::Valid, 3, 1));
+        let result = result(&evidence(&["a", "a:compensate"], &["forbidden"]), "I20");
+        assert_eq!((result.verdict, result.checked), (Verdict::Valid, 1));
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! The invariants, each in a file with its formal statement. Only the simulation has the evidence for those after I18.
+//! The invariants, each in a file with its formal statement. The simulation itself adds those that need more than the evidence.
 
+pub mod features;
 mod i01_no_lost_submission;
 mod i02_no_phantom;
 mod i03_one_outcome;
@@ -19,15 +20,15 @@ mod i16_unique_ids;
 mod i17_overload;
 mod i18_coverage;
 pub mod i19_backups;
-pub mod i20_denied_steps;
+mod i20_denied_steps;
 pub mod i21_progress;
 pub mod i22_whole_commits;
-pub mod i23_at_most_once;
+mod i23_at_most_once;
 
 use crate::findings::Invariant;
 
 /// All invariants, in the order of their numbers.
-pub(crate) const INVARIANTS: [Invariant; 18] = [
+pub(crate) const INVARIANTS: &[Invariant] = &[
     i01_no_lost_submission::INVARIANT,
     i02_no_phantom::INVARIANT,
     i03_one_outcome::INVARIANT,
@@ -46,4 +47,13 @@ pub(crate) const INVARIANTS: [Invariant; 18] = [
     i16_unique_ids::INVARIANT,
     i17_overload::INVARIANT,
     i18_coverage::INVARIANT,
+    i20_denied_steps::INVARIANT,
+    i23_at_most_once::INVARIANT,
+    features::i24_keys_and_limits::INVARIANT,
+    features::i25_schedules_and_triggers::INVARIANT,
+    features::i26_effects::INVARIANT,
+    features::i27_services_work::INVARIANT,
+    features::i28_no_unplanned_end::INVARIANT,
+    features::i29_stored_data::INVARIANT,
+    features::i30_journals::INVARIANT,
 ];

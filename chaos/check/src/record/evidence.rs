@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_sdk::LedgerEntry;
 
-use super::{Fault, Figure, Operation, RecordedRun, Replica, Shape};
+use super::{Fault, Figure, Operation, Probe, RecordedRun, Replica, Shape};
 
 /// Prefixes of the names of workflows whose runs are not part of the evidence, because their starts are not recorded.
 /// These runs measure a cluster, or fill it with data. The second prefix is that of `quorus bench`.
@@ -30,8 +30,20 @@ pub struct Evidence {
     pub faults: Vec<Fault>,
     /// What was measured while faults were in force.
     pub figures: Vec<Figure>,
+    /// Whether the shards answered while faults were in force.
+    pub probes: Vec<Probe>,
     /// The exported state of every replica of every shard, after healing.
     pub replicas: Vec<Replica>,
+    /// Removed runs, and what else became of stored data.
+    pub stored: super::Stored,
+    /// What durable functions and tasks with checkpoints have seen, in the order of time.
+    pub journals: Vec<super::journal::Noted>,
+    /// Processes and background tasks that ended by themselves.
+    pub ends: super::Ends,
+    /// Schedules, triggers and limits.
+    pub automation: super::Automation,
+    /// The requests of nodes to other systems, and the last check of all nodes.
+    pub services: super::Services,
     /// Errors of the test runner itself. If there are any, the verdict is never valid.
     pub harness_errors: Vec<String>,
 }
@@ -55,6 +67,13 @@ pub struct Setup {
     /// known.
     #[serde(default)]
     pub starts_at_once: u64,
+    /// The name that faults have for each node, by its id. Only needed where that is not `node-ID`.
+    #[serde(default)]
+    pub hosts: BTreeMap<u64, String>,
+    /// A task's input states the number of its `effects`. If it only states a duration `ms`, the task has one effect for each
+    /// period of this length that it begins. 0 if there are no such tasks.
+    #[serde(default)]
+    pub effect_each_ms: u64,
     /// When healing began: no fault is in force after that.
     pub healed_us: u64,
     /// When the replicas were exported.
@@ -80,7 +99,7 @@ impl Evidence {
         let own: BTreeSet<&str> = self.operations.iter().map(|operation| operation.call.run()).collect();
         let is_stranger = |run: &&RecordedRun| {
             let earlier = run.events.first().and_then(|event| event.time).is_some_and(|time| millis(time) < began_ms);
-            (earlier && !own.contains(run.run_id.as_str())) || is_unrecorded(&run.workflow)
+            (earlier && !own.contains(run.run_id.as_str()) && !self.automation.starts(&run.workflow)) || is_unrecorded(&run.workflow)
         };
         let mut strangers: BTreeSet<&str> = runs().filter(is_stranger).map(|run| run.run_uid.as_str()).collect();
         loop {
@@ -104,7 +123,8 @@ impl Evidence {
             }
         }
         let strangers = self.strangers();
-        let runs = best.values().flat_map(|replica| &replica.runs).filter(|run| !strangers.contains(run.run_uid.as_str()));
+        let removed = self.stored.removed.iter().map(|removed| &removed.run);
+        let runs = removed.chain(best.values().flat_map(|replica| &replica.runs)).filter(|run| !strangers.contains(run.run_uid.as_str()));
         runs.map(|run| (run.run_uid.as_str(), run)).collect()
     }
 }

@@ -38,11 +38,3 @@ pub enum FaultPhase {
     /// The injection was tried, and it is not known whether the fault is in force.
     Indeterminate,
 }
-
-impl Fault {
-    /// True if the fault hit only nodes, disks, clocks or links between nodes. Such faults alone
-    /// must not cause a step to be executed again.
-    pub fn of_servers_only(&self) -> bool {
-        self.targets.iter().all(|target| !target.starts_with("worker"))
-    }
-}

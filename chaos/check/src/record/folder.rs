@@ -9,6 +9,11 @@
 //! | `ledger.jsonl` | [`LedgerEntry`]s |
 //! | `nemesis.jsonl` | [`Fault`]s |
 //! | `figures.jsonl` | [`Figure`]s |
+//! | `ends.json` | [`Ends`](super::Ends) |
+//! | `probes.jsonl` | [`Probe`](super::Probe)s |
+//! | `automation.json` | [`Automation`](super::Automation) |
+//! | `stored.json` | [`Stored`](super::Stored) |
+//! | `journals.jsonl` | [`Noted`](super::journal::Noted) calls of functions |
 //! | `audit/node-N-shard-M.binpb` | [`Replica`]s: the messages of the audit export as received, each preceded by its length |
 //! | `harness.jsonl` | errors of the test runner itself, one JSON string per line |
 
@@ -66,6 +71,12 @@ impl Folder {
         self.write_lines("ledger.jsonl", &evidence.ledger)?;
         self.write_lines("nemesis.jsonl", &evidence.faults)?;
         self.write_lines(FIGURES, &evidence.figures)?;
+        self.write_json("automation.json", &evidence.automation)?;
+        self.write_json("services.json", &evidence.services)?;
+        self.write_json("stored.json", &evidence.stored)?;
+        self.write_lines("journals.jsonl", &evidence.journals)?;
+        self.write_json("ends.json", &evidence.ends)?;
+        self.write_lines("probes.jsonl", &evidence.probes)?;
         for replica in &evidence.replicas {
             // An export as it was received has more fields than [`Replica`], so an existing file is
             // kept.
@@ -87,7 +98,22 @@ impl Folder {
         let replicas = self.read_replicas()?;
         let harness_errors = self.read_lines("harness.jsonl")?;
         let shapes = shapes.into_iter().map(|shape| (shape.workflow.clone(), shape)).collect();
-        Ok(Evidence { setup, shapes, operations, ledger, faults, figures, replicas, harness_errors })
+        Ok(Evidence {
+            setup,
+            shapes,
+            operations,
+            ledger,
+            faults,
+            figures,
+            automation: self.read_json("automation.json")?.unwrap_or_default(),
+            services: self.read_json("services.json")?.unwrap_or_default(),
+            stored: self.read_json("stored.json")?.unwrap_or_default(),
+            journals: self.read_lines("journals.jsonl")?,
+            ends: self.read_json("ends.json")?.unwrap_or_default(),
+            probes: self.read_lines("probes.jsonl")?,
+            replicas,
+            harness_errors,
+        })
     }
 
     /// The path of a replica's file.
