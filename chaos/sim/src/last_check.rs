@@ -18,7 +18,6 @@ use quorus_raft::NodeId;
 use quorus_workload::services::{Favour, LastCheck};
 
 use crate::{
-    features::secure,
     harvest,
     load::site::SimulatedSite,
     scene::Scene,
@@ -38,6 +37,7 @@ const AMPLE: u64 = 90;
 struct Shared {
     scene: Arc<Scene>,
     story: Story,
+    runs_have_ended: bool,
     machines: Vec<u64>,
     spaces: BTreeMap<NodeId, DiskSpace>,
     voters: Mutex<BTreeSet<NodeId>>,
@@ -45,6 +45,10 @@ struct Shared {
 }
 
 impl Favour for Shared {
+    fn runs_are_stuck(&self) -> bool {
+        !self.runs_have_ended
+    }
+
     fn favour(&self, favoured: Option<NodeId>) {
         if let Some(node) = favoured {
             self.story.note(format_args!("last check: node {node} is to lead"));
@@ -60,11 +64,12 @@ impl Favour for Shared {
 }
 
 /// Checks the living nodes. Returns the results together with the ledger of the service.
-pub(crate) fn run(world: &mut World) -> anyhow::Result<Services> {
+pub(crate) fn run(world: &mut World, runs_have_ended: bool) -> anyhow::Result<Services> {
     world.story.note("last check: begins");
     let shared = Arc::new(Shared {
         scene: world.scene.clone(),
         story: world.story.clone(),
+        runs_have_ended,
         machines: world.living().map(|machine| machine.number).collect(),
         spaces: world.living().filter_map(|machine| Some((machine.node()?, machine.space.clone()))).collect(),
         voters: Mutex::new(voters(world)?),
@@ -76,6 +81,7 @@ pub(crate) fn run(world: &mut World) -> anyhow::Result<Services> {
         *shared.voters.lock() = voters(world)?;
         Ok(shared.results.lock().is_some())
     })?;
+    world.take_down(HOST, None);
     shared.favour(None);
     world.story.note("last check: ends");
     let last_check = shared.results.lock().take().context("the last check does not end")?;
@@ -85,7 +91,6 @@ pub(crate) fn run(world: &mut World) -> anyhow::Result<Services> {
 async fn check(shared: Arc<Shared>) -> turmoil::Result {
     let check = LastCheck {
         site: &SimulatedSite::of(shared.scene.clone(), shared.machines.iter().copied())?,
-        key: secure::credentials().map(|credentials| credentials.clients.as_str()),
         receiver: &format!("{}/sure", service::URL),
         has_received: &has_received,
         favour: Some(&*shared),

@@ -81,6 +81,8 @@ pub enum Checked {
     NoVote,
     /// Only drains could move leaderships, and they chose other nodes.
     NotChosen,
+    /// The test has failed because runs are stuck, so the leaders were left as they are.
+    RunsAreStuck,
     /// The active format of stored data does not have all services.
     OldFormat,
 }

@@ -31,16 +31,12 @@ pub(super) async fn insist<T, F: Future<Output = anyhow::Result<T>>>(once: impl 
 }
 
 impl LastCheck<'_> {
-    fn request<T>(&self, message: T) -> anyhow::Result<Request<T>> {
-        let mut request = Request::new(message);
-        if let Some(key) = self.key {
-            request.metadata_mut().insert("authorization", format!("Bearer {key}").parse()?);
-        }
-        Ok(request)
+    fn request<T>(&self, message: T) -> Request<T> {
+        crate::site::request(message, self.site.key())
     }
 
     pub(super) async fn status(&self, place: usize) -> anyhow::Result<GetClusterStatusResponse> {
-        let request = self.request(v1::GetClusterStatusRequest {})?;
+        let request = self.request(v1::GetClusterStatusRequest {});
         Ok(ClusterServiceClient::new(self.site.channel(place)?).get_cluster_status(request).await?.into_inner())
     }
 
@@ -59,7 +55,7 @@ impl LastCheck<'_> {
     pub(super) async fn change_node(&self, node_id: u64, change: v1::NodeChange) -> anyhow::Result<bool> {
         insist(|| async {
             let request = v1::ChangeNodeRequest { node_id, change: change.into(), reason: "last check".to_owned(), ..Default::default() };
-            match ClusterServiceClient::new(self.site.channel(0)?).change_node(self.request(request)?).await {
+            match ClusterServiceClient::new(self.site.channel(0)?).change_node(self.request(request)).await {
                 Ok(_) => Ok(true),
                 Err(status) if status.code() == Code::FailedPrecondition => Ok(false),
                 Err(status) => Err(status.into()),
@@ -71,12 +67,12 @@ impl LastCheck<'_> {
     pub(super) async fn start(&self, place: usize, workflow: &str, run_id: &str, input: &Value) -> anyhow::Result<()> {
         let input = Some(v1::Payload { data: input.to_string().into(), encoding: "json".to_owned() });
         let request = v1::StartRunRequest { workflow: workflow.to_owned(), run_id: run_id.to_owned(), input, ..Default::default() };
-        RunServiceClient::new(self.site.channel(place)?).start_run(self.request(request)?).await?;
+        RunServiceClient::new(self.site.channel(place)?).start_run(self.request(request)).await?;
         Ok(())
     }
 
     pub(super) async fn history(&self, place: usize, run_id: &str) -> anyhow::Result<Vec<v1::HistoryEvent>> {
-        let request = self.request(v1::GetRunHistoryRequest { run_id: run_id.to_owned(), page_size: 500, ..Default::default() })?;
+        let request = self.request(v1::GetRunHistoryRequest { run_id: run_id.to_owned(), page_size: 500, ..Default::default() });
         Ok(RunServiceClient::new(self.site.channel(place)?).get_run_history(request).await?.into_inner().events)
     }
 
@@ -98,7 +94,7 @@ impl LastCheck<'_> {
     async fn send(&self, call: Call, harmless: Code) -> anyhow::Result<()> {
         let mut grpc = Grpc::new(self.site.channel(0)?);
         grpc.ready().await?;
-        match grpc.unary(self.request(call.request)?, call.path.parse()?, call.codec).await {
+        match grpc.unary(self.request(call.request), call.path.parse()?, call.codec).await {
             Err(status) if status.code() != harmless => Err(status.into()),
             _ => Ok(()),
         }

@@ -32,8 +32,6 @@ const TURNS: usize = 3;
 pub struct LastCheck<'a> {
     /// The living nodes.
     pub site: &'a dyn Site,
-    /// The key of an administrator, if the cluster is secure.
-    pub key: Option<&'a str>,
     /// The URL of a server that accepts each POST. The nodes must be allowed to call it.
     pub receiver: &'a str,
     /// True if the body of a POST to the receiver has contained this text.
@@ -44,6 +42,8 @@ pub struct LastCheck<'a> {
 
 /// A way to choose the leaders.
 pub trait Favour: Sync {
+    /// If true, no leadership moves. A new leader could free these runs, and the evidence would not show them.
+    fn runs_are_stuck(&self) -> bool;
     /// Makes leaderships go to this node, and stay there. Meanwhile, other leaders may refuse starts. `None` ends that.
     fn favour(&self, node: Option<u64>);
     /// True if the node votes in group 0, which the API does not tell.
@@ -162,6 +162,7 @@ impl Round<'_> {
             let roles: Vec<Role> = self.open.iter().filter(|(of, _)| *of == node).map(|(_, role)| *role).collect();
             let Some(last) = roles.last().copied().filter(|_| !self.has_failed()) else { break };
             match self.check.favour {
+                Some(favour) if favour.runs_are_stuck() => roles.iter().for_each(|role| self.close(node, *role, &Checked::RunsAreStuck)),
                 Some(favour) => self.favour(favour, node, &roles).await,
                 None => self.drain_for(node, last).await?,
             }
