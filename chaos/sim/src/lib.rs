@@ -14,7 +14,7 @@
 //! - [`mutants`]: shows that the checks catch bugs that are planted on purpose.
 //! - `story`: the recorded operations, ledgers and faults, and the log. `harvest`: reads the
 //!   replicas from the disks. `seen`: counts which kinds of steps and which paths the runs went
-//!   through. [`quorus_check`] judges all of it.
+//!   through. [`quorus_check`] judges all of it. `gate`: what a range of seeds has judged and left out.
 //!
 //! Invariant: nothing that is recorded about a run depends on the machine or on real time.
 
@@ -28,6 +28,7 @@ mod activities;
 mod features;
 mod gate;
 mod harvest;
+mod last_check;
 mod layout;
 mod load;
 mod plan;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 
 use super::{Tally, subjects};
-use crate::{features::Feature, seed::Outcome};
+use crate::{features::Features, seed::Outcome};
 
 /// Each line has names, a colon, and the reason why CI's seeds leave them out.
 const EXEMPT: &str = include_str!("exempt.txt");
@@ -40,7 +40,7 @@ impl Reach {
     }
 
     pub(crate) fn gaps(&self) -> anyhow::Result<Gaps> {
-        let features: Vec<_> = Feature::ALL.iter().map(|feature| feature.name().to_owned()).collect();
+        let features: Vec<_> = Features::all().names().into_iter().map(str::to_owned).collect();
         let mut left_out = subjects::all()?;
         left_out.extend(pairs(&features));
         left_out.retain(|name| !self.met.contains_key(name) && !self.pairs.contains(name));

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::expect;
 use crate::{
     activities::{Activity, Asked, Caller, Driver, shape, start_request, step, workflow},
+    features::Feature,
     scene::Scene,
     story::Story,
 };
@@ -23,7 +24,7 @@ const ROUND_S: u64 = 60;
 /// By how much the budget of 1 is raised. Each attempt uses 2.
 const RAISE: f64 = 100.0;
 
-const WORKFLOWS: [(&str, &str); 5] = [
+const WORKFLOWS: [(&str, &str); 6] = [
     (
         "metered",
         "budget: {unit: usd, limit: 1}, expect: {within: 1s}, steps: [\
@@ -35,6 +36,7 @@ const WORKFLOWS: [(&str, &str); 5] = [
     ("greeted", "steps: [{id: hello, signal: {name: hello}}, {id: rest, needs: [hello], wait: {for: 8s}}]"),
     ("rehearsed", "steps: [{id: change, task: {type: work}, with: {ms: 50}}]"),
     ("parked", "steps: [{id: begin, set: 1}]"),
+    ("countersigned", "steps: [{id: sign, approval: {approvers: [signer], required: 2}, timeout: 3d}]"),
 ];
 
 pub(in crate::activities) fn new(_: &Scene, story: &Story) -> Arc<dyn Activity> {
@@ -59,6 +61,7 @@ impl Activity for Runs {
             vec![step("hello", "signal", &[]), step("rest", "wait", &["hello"])],
             vec![step("change", "task", &[])],
             vec![step("begin", "set", &[])],
+            vec![step("sign", "approval", &[])],
         ];
         WORKFLOWS.iter().zip(steps).map(|((name, _), steps)| shape(name, steps, "RUN_STATUS_SUCCEEDED")).collect()
     }
@@ -79,6 +82,10 @@ impl Activity for Runs {
                     greet(caller, format!("greeted-{round}")).boxed_local(),
                     rehearse(caller, format!("dry-run-rehearsed-{round}")).boxed_local(),
                 ]);
+                // In a secure cluster only people can approve, and the simulation has no logins.
+                if !caller.scene.features.has(Feature::Secure) {
+                    cases.push(countersign(caller, format!("countersigned-{round}")).boxed_local());
+                }
             }
             let mut dice = caller.dice();
             let delayed = cases.into_iter().map(|case| sleep(left * dice.between(0, 85) as u32 / 100).then(|()| case));
@@ -205,6 +212,21 @@ async fn greet(caller: &Caller, id: String) -> anyhow::Result<()> {
     let watched = caller.insist("watch", watch).await;
     let last = caller.insist("repeated remark", annotate).await.sequence;
     expect(&caller.story, watched.iter().copied().eq(2..=last), format_args!("{id} has {last} events, and its watch gave {watched:?}"));
+    Ok(())
+}
+
+/// A step that requires two approvals ends with the second one.
+async fn countersign(caller: &Caller, id: String) -> anyhow::Result<()> {
+    done(caller.start("countersigned", &id, json!({})).await, "start", &id)?;
+    for (subject, status) in [("ann", v1::RunStatus::Running), ("bob", v1::RunStatus::Succeeded)] {
+        let (step, subject) = ("sign".to_owned(), subject.to_owned());
+        let call = Call::Approve { run_id: id.clone(), step: step.clone(), subject: subject.clone(), approve: true };
+        let principal = Some(v1::Principal { subject: subject.clone(), roles: vec!["signer".to_owned()], ..Default::default() });
+        let request = v1::ApproveStepRequest { run_id: id.clone(), step, principal, request_id: subject.clone(), ..Default::default() };
+        caller.pause(2_000).await;
+        let run = done(caller.ask_until_known(call, || caller.client.approve_step(request.clone())).await, "approval", &id)?;
+        expect(&caller.story, run.status() == status, format_args!("after the approval of {subject}, {id} is {:?}", run.status()));
+    }
     Ok(())
 }
 

@@ -39,7 +39,7 @@ struct Settings;
 
 impl Activity for Settings {
     fn definitions(&self) -> Vec<String> {
-        vec![workflow("never-started", IDLE)]
+        vec![workflow("never-started", IDLE), workflow("never-followed", IDLE)]
     }
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
@@ -65,7 +65,7 @@ fn harmless(kind: &str, name: &str) -> anyhow::Result<Definition> {
     let spec = match kind {
         "Workflow" | "Template" => IDLE,
         "Schedule" => "cron: '0 0 29 2 *', run: {workflow: never-started}",
-        "Trigger" => "after: {workflow: never-started}, start: {workflow: chain}",
+        "Trigger" => "after: {workflows: [never-started]}, start: {workflow: never-followed}",
         "Slo" => "workflows: [never-started], objective: 99, window: 7d, when_spent: hold_changes",
         "Maintenance" => "workflows: [never-started], cron: '0 2 * * SUN', lasts: 1h",
         "Limit" => "task_type: unused, breaker: {failures: 5}",
