@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_chaos_base::random::Rng;
-use quorus_check::record::{Evidence, Shape, journal::Note};
+use quorus_check::record::{Evidence, Shape, StepShape, journal::Note};
 use quorus_rules::RunHash;
 use quorus_sdk::{LedgerEntry, LedgerEvent, TaskContext, TaskError, WorkerBuilder};
 use quorus_workload::tasks::LedgerWriter;
@@ -23,7 +23,7 @@ use crate::{
 
 /// A task without timeouts, and one with timeouts that it does not reach.
 const LASTING: &str = "long";
-/// A task that only its timeout ends.
+/// A task that its timeout ends.
 const ENDLESS: &str = "too-long";
 /// The shard of the runs.
 const SHARD: u32 = 1;
@@ -43,7 +43,7 @@ pub(crate) fn new(scene: &Scene, story: &Story) -> Arc<dyn Activity> {
 impl LongTasks {
     async fn execute(self: Arc<Self>, context: TaskContext, worker: Arc<str>) -> Result<Value, TaskError> {
         let (began, input) = (story::now(), context.input::<Value>()?);
-        let until_us = input["until_us"].as_u64().unwrap_or(u64::MAX);
+        let until_us = input["until_us"].as_u64().unwrap_or_default();
         let mut number: u64 = context.last_checkpoint().unwrap_or(0);
         self.witness.note(&context, Note::Resumed(number));
         let work = async {
@@ -57,16 +57,16 @@ impl LongTasks {
             loop {
                 tokio::time::sleep(EFFECT_EVERY * EFFECTS_PER_CHECKPOINT).await;
                 number += 1;
-                match context.checkpoint(json!(number)).await {
+                match context.try_checkpoint(json!(number)).await {
                     Ok(()) => self.witness.note(&context, Note::Checkpointed(number)),
-                    Err(lost) => return lost,
+                    Err(error) => return error,
                 }
             }
         };
         tokio::select! {
             biased;
             _ = context.cancelled() => return Err(TaskError::Cancelled { nothing_done: false }),
-            lost = store => return Err(lost.into()),
+            error = store => return Err(error.into()),
             () = work => {}
         }
         self.story.count("long.whole_attempts", usize::from(story::now() - began >= self.lasts));
@@ -77,7 +77,7 @@ impl LongTasks {
 impl Activity for LongTasks {
     fn definitions(&self) -> Vec<String> {
         let (task, seconds) = ("task: {type: long}, with: '${input}'", self.lasts.as_secs());
-        let timeouts = format!("attempt_timeout: {}s, heartbeat_timeout: {}s", 2 * seconds, seconds / 2);
+        let timeouts = format!("attempt_timeout: {}s, heartbeat_timeout: {}s, retry: {{jitter: none}}", 2 * seconds, seconds * 2 / 3);
         vec![
             workflow(LASTING, &format!("steps: [{{id: plain, {task}}}, {{id: timed, {task}, {timeouts}}}]")),
             workflow(ENDLESS, &format!("steps: [{{id: endless, {task}, timeout: {seconds}s}}]")),
@@ -85,9 +85,11 @@ impl Activity for LongTasks {
     }
 
     fn shapes(&self) -> Vec<Shape> {
+        let timed = StepShape { reports_progress: true, ..step("timed", "task", &[]) };
+        let endless = StepShape { timeout_ms: self.lasts.as_secs() * 1000, ..step("endless", "task", &[]) };
         vec![
-            shape(LASTING, vec![step("plain", "task", &[]), step("timed", "task", &[])], "RUN_STATUS_SUCCEEDED"),
-            shape(ENDLESS, vec![step("endless", "task", &[])], "RUN_STATUS_FAILED"),
+            shape(LASTING, vec![step("plain", "task", &[]), timed], "RUN_STATUS_SUCCEEDED"),
+            shape(ENDLESS, vec![endless], "RUN_STATUS_FAILED"),
         ]
     }
 
@@ -108,9 +110,9 @@ impl Activity for LongTasks {
             let ids = (1..).map(|number| format!("long-{number}"));
             let mut ids = ids.filter(|id| RunHash::of("default", id).shard(caller.scene.shards) == SHARD);
             loop {
-                let until_us = u64::try_from((story::now() + self.lasts + EFFECT_EVERY).as_micros())?;
-                for ((name, input), run_id) in [(LASTING, json!({"until_us": until_us})), (ENDLESS, json!({}))].into_iter().zip(&mut ids) {
-                    caller.start(name, &run_id, input).await;
+                let times = [(LASTING, self.lasts + EFFECT_EVERY), (ENDLESS, caller.left() + 3 * self.lasts)];
+                for ((name, time), run_id) in times.into_iter().zip(&mut ids) {
+                    caller.start(name, &run_id, json!({"until_us": u64::try_from((story::now() + time).as_micros())?})).await;
                 }
                 if caller.left() < 2 * self.lasts {
                     return Ok(());
