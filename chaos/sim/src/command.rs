@@ -75,6 +75,11 @@ pub struct Args {
 }
 
 impl Args {
+    /// The same arguments with these features.
+    pub(super) fn with(self, features: Features) -> Self {
+        Self { features: Some(features), ..self }
+    }
+
     /// The same arguments for one seed.
     pub(super) fn of_seed(&self, seed: u64, minutes: f64) -> Self {
         Self { seed, minutes, ..self.clone() }
@@ -115,6 +120,9 @@ fn log_to_stderr() {
         let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false);
         // Fails only if another subscriber is installed already.
         let _ = lines.try_init();
+    } else {
+        // Without a subscriber, each span and event asks the crate `log` instead, which takes a tenth of the time.
+        let _ = tracing_subscriber::fmt().with_max_level(tracing_subscriber::filter::LevelFilter::OFF).try_init();
     }
 }
 

@@ -186,7 +186,7 @@ fn play(world: &mut World, random: Option<&Random>, only: Option<&[u64]>, outcom
             run_until(world, ADAPTS_WITHIN, |_| Ok(false))?;
         }
     }
-    let services = last_check::run(world)?;
+    let services = last_check::run(world, has_ended)?;
     // The node could free stuck runs, and the evidence would not show them.
     if world.broken.is_some() && has_ended {
         nemesis.heal_minority(world);

@@ -13,6 +13,7 @@
 //!
 //! Invariant: names of workflows and ids of runs are unique across activities and namespaces.
 
+mod automation;
 mod caller;
 mod data;
 mod definitions;
@@ -69,11 +70,18 @@ const ROWS: &[(Feature, New)] = &[
     (Feature::Once, tasks::once::new),
     (Feature::Doubts, tasks::doubts::new),
     (Feature::Stops, tasks::stops::new),
+    (Feature::Misbehaving, tasks::misbehaving::new),
     (Feature::Repairs, repairs::new),
     (Feature::Migration, migration::new),
     (Feature::Services, services::new),
     (Feature::Notifiers, notifiers::new),
     (Feature::Sick, progress::new),
+    (Feature::Schedules, automation::schedules::new),
+    (Feature::Triggers, automation::triggers::new),
+    (Feature::Limits, automation::limits::new),
+    (Feature::Keys, automation::keys::new),
+    (Feature::Sets, automation::sets::new),
+    (Feature::Pruning, automation::pruning::new),
     // ROWS
 ];
 

@@ -38,7 +38,7 @@ pub(crate) const HOST: &str = "admin";
 /// The machine to which the administrator brings the key of the root.
 const HOME: u64 = 1;
 /// The queues that workers may serve.
-const QUEUES: &[&str] = &["default", "late"];
+const QUEUES: &[&str] = &["default", "late", "misbehaving"];
 /// How long the keys are valid, in seconds. No clock jumps so far.
 const KEYS_VALID_S: u64 = 30 * 24 * 3_600;
 /// Pause between two join tokens. A clock that jumps may let one expire.

@@ -118,7 +118,8 @@ impl Restores {
         // The oldest times may have expired.
         let files = storage::snapshot();
         covered.retain(|shown| covers(&files, world.scene.shards, shown.mark).unwrap_or(false));
-        if let Some(shown) = covered.get(covered.len() / 2) {
+        let during_faults = covered.iter().filter(|shown| since_start_ms(shown.mark) * 1_000 < evidence.setup.healed_us).count();
+        if let Some(shown) = covered.get(during_faults / 2) {
             restores.replace_cluster(world, evidence, shown)?;
         }
         Ok(restores)

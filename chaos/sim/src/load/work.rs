@@ -153,7 +153,7 @@ pub(crate) async fn run_worker(number: u64, activities: Activities, scene: Arc<S
     let worker =
         activities.iter().fold(builder(&ledger_writer), |worker, activity| activity.clone().register(worker, &ledger_writer)).build()?;
     // Workers with one name could replace each other.
-    let late_worker = builder(&site::ledger_writer(&format!("{name}-late"), &story)).queue("late").build()?;
+    let late_worker = builder(&site::ledger_writer(&format!("{name}-late"), &story)).queue("late").queue("misbehaving").build()?;
     let late = async {
         story.until(|told| told.is_healed).await;
         late_worker.run(std::future::pending()).await
@@ -240,7 +240,8 @@ impl Person {
     async fn start(&mut self) {
         let (workflow, steps) = *self.dice.one_of(&WORKFLOWS);
         let run_id = format!("{workflow}-{}-{}", self.number, self.runs.len() + 1);
-        let ms = *self.dice.one_of(&[0, 100, 700, 2500, 9000]);
+        // A run has up to six attempts in a row, and should end soon after the faults.
+        let ms = (*self.dice.one_of(&[0, 100, 700, 2500, 9000])).min(self.caller.left().as_secs() * 100);
         let request = start_request(workflow, &run_id, &json!({"ms": ms, "fails": self.dice.between(0, 3)}));
         self.caller.story.keep_start(request.clone());
         self.runs.push(run_id.clone());

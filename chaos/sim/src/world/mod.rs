@@ -9,11 +9,13 @@
 
 pub(crate) mod chance;
 pub(crate) mod ends;
+pub(crate) mod hooks;
 pub(crate) mod links;
 pub(crate) mod nemesis;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod removals;
+pub(crate) mod service;
 pub(crate) mod traffic;
 
 use std::{

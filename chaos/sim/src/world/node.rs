@@ -158,7 +158,7 @@ pub(crate) async fn run(machine: Machine, config: Config, replication: Options, 
         storages: storage::of_nodes(),
         replication,
     };
-    let ended = node::run_on(platform, config, Readiness::default(), node::HttpParts::default(), stop).await;
+    let ended = node::run_on(platform, config, Readiness::default(), super::hooks::open(), stop).await;
     story.node_ended(machine.number, ended.map_or_else(|error| with_causes(&error), |()| IN_ORDER.to_owned()));
     Ok(())
 }
