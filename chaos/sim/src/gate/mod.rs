@@ -11,5 +11,5 @@ mod tally;
 
 pub(crate) use calls::watch_calls;
 pub(crate) use gaps::Reach;
-pub(crate) use subjects::met;
+pub(crate) use subjects::{is_under_fault, met};
 pub(crate) use tally::Tally;

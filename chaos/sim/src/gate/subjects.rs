@@ -16,11 +16,14 @@ use quorus_node_request::audit::only_reads;
 
 use super::calls;
 
+/// How long a fault counts after its end. Calls that it has held up are answered only then.
+const RECOVERY_US: u64 = 3_000_000;
+
 /// The names of all subjects.
 pub(super) fn all() -> anyhow::Result<BTreeSet<String>> {
     let mut all = BTreeSet::new();
     for file in FileDescriptorSet::decode(quorus_proto::DESCRIPTORS)?.file.iter().filter(|file| file.package() == "quorus.v1") {
-        let methods = file.service.iter().flat_map(|service| &service.method).filter(|method| !only_reads(method.name()));
+        let methods = file.service.iter().flat_map(|service| &service.method).filter(|method| changes(method.name()));
         all.extend(methods.map(|method| format!("call.{}", method.name())));
         let events = file.enum_type.iter().filter(|values| values.name() == "EventType").flat_map(|values| &values.value);
         all.extend(events.filter(|event| event.number() != 0).map(|event| of_event(event.name())));
@@ -32,20 +35,24 @@ pub(super) fn all() -> anyhow::Result<BTreeSet<String>> {
     Ok(all)
 }
 
+fn changes(method: &str) -> bool {
+    !only_reads(method) && method != "CompareReplicas"
+}
+
 fn of_event(name: &str) -> String {
     format!("event.{}", name.trim_start_matches("EVENT_TYPE_").to_lowercase())
 }
 
-/// How often each subject occurred while a fault was in force that had hit a leader. Only calls that succeeded count.
+/// How often each subject occurred during a fault that had hit a leader, or the recovery from it. Only calls that succeeded count.
 pub(crate) fn met(evidence: &Evidence) -> BTreeMap<String, u64> {
     let periods = periods(&evidence.faults, evidence.setup.healed_us);
     let mut met = BTreeMap::new();
     let mut count = |subject: String, at_us: u64| {
-        if periods.iter().any(|period| period.contains(&at_us)) {
+        if periods.iter().any(|period| (period.start..period.end.min(evidence.setup.healed_us) + RECOVERY_US).contains(&at_us)) {
             *met.entry(subject).or_default() += 1;
         }
     };
-    for (method, at_us) in calls::answered().into_iter().filter(|(method, _)| !only_reads(method)) {
+    for (method, at_us) in calls::answered().into_iter().filter(|(method, _)| changes(method)) {
         count(format!("call.{method}"), at_us);
     }
     for run in evidence.histories().values() {
@@ -61,6 +68,11 @@ pub(crate) fn met(evidence: &Evidence) -> BTreeMap<String, u64> {
         }
     }
     met
+}
+
+/// True if a fault that has hit a leader is not healed yet.
+pub(crate) fn is_under_fault(faults: &[Fault]) -> bool {
+    periods(faults, u64::MAX).iter().any(|period| period.end == u64::MAX)
 }
 
 /// The times of the faults that hit a leader. A clock within its bound and a crowd of clients break nothing, so they are left out.
@@ -105,5 +117,6 @@ mod tests {
             fault(5, "pause", FaultPhase::Installed, 60, &[0]),
         ];
         assert_eq!(periods(&faults, 100), [10..20, 60..100]);
+        assert!(is_under_fault(&faults) && !is_under_fault(&faults[..5]));
     }
 }

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use anyhow::{Context as _, bail};
 use futures::{FutureExt as _, future::try_join_all};
 use parking_lot::Mutex;
-use quorus_check::record::{Answer, Call, Shape};
+use quorus_check::record::{Answer, Call, Shape, StepShape};
 use quorus_sdk::{TaskContext, TaskError, WorkerBuilder, content_digest, v1};
 use quorus_workload::{tasks::LedgerWriter, wire::answer_of};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::expect;
+use super::{await_fault, expect};
 use crate::{
     activities::{Activity, Asked, Caller, Driver, shape, start_request, step, workflow},
     features::Feature,
@@ -24,7 +24,7 @@ const ROUND_S: u64 = 60;
 /// By how much the budget of 1 is raised. Each attempt uses 2.
 const RAISE: f64 = 100.0;
 
-const WORKFLOWS: [(&str, &str); 6] = [
+const WORKFLOWS: [(&str, &str); 8] = [
     (
         "metered",
         "budget: {unit: usd, limit: 1}, expect: {within: 1s}, steps: [\
@@ -37,6 +37,13 @@ const WORKFLOWS: [(&str, &str); 6] = [
     ("rehearsed", "steps: [{id: change, task: {type: work}, with: {ms: 50}}]"),
     ("parked", "steps: [{id: begin, set: 1}]"),
     ("countersigned", "steps: [{id: sign, approval: {approvers: [signer], required: 2}, timeout: 3d}]"),
+    (
+        "withdrawn",
+        "steps: [{id: book, workflow: {name: booked, compensate_child: true}}, \
+         {id: tries, needs: [book], retry: {max_attempts: 2}, group: {steps: [\
+          {id: confirm, task: {type: work}, with: {refuses: true}, retry: {max_attempts: 1}}]}}]",
+    ),
+    ("booked", "steps: [{id: seat, task: {type: work}, with: {ms: 50}, compensate: {task: {type: work}, with: {ms: 50}}}]"),
 ];
 
 pub(in crate::activities) fn new(_: &Scene, story: &Story) -> Arc<dyn Activity> {
@@ -62,8 +69,15 @@ impl Activity for Runs {
             vec![step("change", "task", &[])],
             vec![step("begin", "set", &[])],
             vec![step("sign", "approval", &[])],
+            vec![
+                StepShape { compensated: true, ..step("book", "workflow", &[]) },
+                step("tries", "group", &["book"]),
+                StepShape { within: "tries".to_owned(), attempts_max: 1, ..step("confirm", "task", &[]) },
+            ],
+            vec![StepShape { compensated: true, ..step("seat", "task", &[]) }],
         ];
-        WORKFLOWS.iter().zip(steps).map(|((name, _), steps)| shape(name, steps, "RUN_STATUS_SUCCEEDED")).collect()
+        let status = |name: &str| if name == "withdrawn" { "RUN_STATUS_FAILED" } else { "RUN_STATUS_SUCCEEDED" };
+        WORKFLOWS.iter().zip(steps).map(|((name, _), steps)| shape(name, steps, status(name))).collect()
     }
 
     fn register(self: Arc<Self>, worker: WorkerBuilder, _: &LedgerWriter) -> WorkerBuilder {
@@ -81,6 +95,7 @@ impl Activity for Runs {
                     settle_items(caller, format!("lettered-{round}")).boxed_local(),
                     greet(caller, format!("greeted-{round}")).boxed_local(),
                     rehearse(caller, format!("dry-run-rehearsed-{round}")).boxed_local(),
+                    withdraw(caller, format!("withdrawn-{round}")).boxed_local(),
                 ]);
                 // In a secure cluster only people can approve, and the simulation has no logins.
                 if !caller.scene.features.has(Feature::Secure) {
@@ -88,7 +103,9 @@ impl Activity for Runs {
                 }
             }
             let mut dice = caller.dice();
-            let delayed = cases.into_iter().map(|case| sleep(left * dice.between(0, 85) as u32 / 100).then(|()| case));
+            let delayed = cases
+                .into_iter()
+                .map(|case| sleep(left * dice.between(0, 60) as u32 / 100).then(move |()| await_fault(caller, left / 4)).then(|()| case));
             try_join_all(delayed).await.map(drop)
         })
     }
@@ -227,6 +244,16 @@ async fn countersign(caller: &Caller, id: String) -> anyhow::Result<()> {
         let run = done(caller.ask_until_known(call, || caller.client.approve_step(request.clone())).await, "approval", &id)?;
         expect(&caller.story, run.status() == status, format_args!("after the approval of {subject}, {id} is {:?}", run.status()));
     }
+    Ok(())
+}
+
+/// A group fails in both of its tries. Then the child run before it is compensated.
+async fn withdraw(caller: &Caller, id: String) -> anyhow::Result<()> {
+    done(caller.start("withdrawn", &id, json!({})).await, "start", &id)?;
+    let run = end_of(caller, &id).await?;
+    let child = run.steps.into_iter().find_map(|step| step.child).with_context(|| format!("{id} has no child"))?;
+    let status = end_of(caller, &child.run_id).await?.status();
+    expect(&caller.story, status == v1::RunStatus::Cancelled, format_args!("the compensated child of {id} is {status:?}"));
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use quorus_sdk::{Client, Error, Options, v1};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::expect;
+use super::{await_fault, expect};
 use crate::{
     activities::{Activity, Caller, Driver, definition, document, workflow},
     scene::Scene,
@@ -25,8 +25,8 @@ use crate::{
     world::service,
 };
 
-/// The mean pause between two calls.
-const PAUSE_MS: u64 = 400;
+/// The pause between two calls while no leader has a fault, and before a call is repeated.
+const PAUSE: Duration = Duration::from_secs(1);
 /// How long an override lasts. No clock jumps so far.
 const OVERRIDE: prost_types::Duration = prost_types::Duration { seconds: 3 * 24 * 3_600, nanos: 0 };
 const IDLE: &str = "steps: [{id: nothing, set: 1}]";
@@ -69,7 +69,7 @@ fn harmless(kind: &str, name: &str) -> anyhow::Result<Definition> {
         "Slo" => "workflows: [never-started], objective: 99, window: 7d, when_spent: hold_changes",
         "Maintenance" => "workflows: [never-started], cron: '0 2 * * SUN', lasts: 1h",
         "Limit" => "task_type: unused, breaker: {failures: 5}",
-        "Secret" => "queues: [unused]",
+        "Secret" => "namespaces: [unused]",
         "Access" => "grants: [{who: ['key:nobody'], roles: [viewer], namespaces: [unused]}]",
         "Notifier" => &notifier,
         "Calendar" => "days: ['2040-01-01']",
@@ -145,7 +145,7 @@ impl Round<'_> {
 
     /// Sends a call until it is answered. Also returns whether it may have been sent more than once.
     async fn send<T>(&self, call: &impl AsyncFn() -> Result<T, Error>) -> Result<(T, bool), Error> {
-        self.caller.pause(PAUSE_MS).await;
+        await_fault(self.caller, PAUSE).await;
         self.repeated.store(false, Ordering::Relaxed);
         let faults = || self.caller.story.look(|told| told.faults.len());
         let (began, faults_before) = (Instant::now(), faults());
@@ -159,7 +159,7 @@ impl Round<'_> {
                 Err(error) if has_code(&error, &[Code::InvalidArgument, Code::PermissionDenied, Code::NotFound]) => return Err(error),
                 Err(_) => self.repeated.store(true, Ordering::Relaxed),
             }
-            sleep(Duration::from_millis(PAUSE_MS)).await;
+            sleep(PAUSE).await;
         }
     }
 
