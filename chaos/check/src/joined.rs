@@ -245,10 +245,6 @@ impl<'e> RunView<'e> {
         self.record.events.iter().filter(move |event| event.r#type() == kind)
     }
 
-    pub(super) fn has(&self, kind: EventType) -> bool {
-        self.of_type(kind).next().is_some()
-    }
-
     /// The start event; None if the history does not begin with it.
     pub(super) fn started(&self) -> Option<&'e HistoryEvent> {
         self.record.events.first().filter(|event| event.r#type() == EventType::RunStarted)

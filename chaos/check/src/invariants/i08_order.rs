@@ -264,7 +264,11 @@ mod tests {
             scene.succeed(&run);
             scene.evidence()
         };
-        assert_only(&ended(|scene, run| scene.abandon(run, "a", 31_000)), &[]);
+        let died = ended(|scene, run| {
+            scene.fault("worker-kill", "worker-1", 1_000);
+            scene.abandon(run, "a", 31_000);
+        });
+        assert_only(&died, &[]);
         assert_only(&ended(|_, _| {}), &["I8"]);
         let twice = ended(|scene, run| {
             scene.fail_attempt(run, "a", 500);
