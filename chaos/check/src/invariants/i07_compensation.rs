@@ -2,7 +2,7 @@
 //!
 //! A step with a compensation *owes* it from its recorded end on if the step succeeded or is in
 //! doubt. It is in doubt if an attempt of the generation failed without saying that nothing was
-//! done, timed out, or lost its worker. After a cancelled attempt the step may owe: a compensation
+//! done, timed out, was suspended, or lost its worker. After a cancelled attempt the step may owe: a compensation
 //! is allowed, but not required. A container owes from its end on if anything in it owes. If a
 //! repair reopens a step, a doubt remains. These rules follow:
 //! - a compensation begins only for a step that owes it, and only after the steps of the same scope
@@ -155,7 +155,9 @@ impl<'e> Undoing<'_, 'e> {
         let nothing_done = event.failure.as_ref().is_some_and(|failure| failure.nothing_done);
         let certain = match event.outcome.as_str() {
             "failed" => !nothing_done,
-            "timed_out" | "abandoned" => true,
+            "timed_out" | "abandoned" | "suspended" => true,
+            // A node that gives a call back does not know its result.
+            "released" if self.run.planned(&event.step).is_some_and(|step| matches!(step.kind.as_str(), "http" | "emit")) => true,
             "cancelled" => false,
             _ => return,
         };

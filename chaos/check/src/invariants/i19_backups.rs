@@ -67,7 +67,7 @@ pub fn judge(evidence: &Evidence, restored: &[Restored], failures: &[String]) ->
                 expect(is_there, &[&answer.run_uid], operation.call.run(), "lacks what was acknowledged before that time");
             }
         }
-        for run in &cluster.runs {
+        for run in cluster.runs.iter().filter(|run| !crate::record::evidence::is_unrecorded(&run.workflow)) {
             let is_later = run.parent_uid.is_empty() && first_asked.get(run.run_id.as_str()).is_some_and(|asked| *asked > cluster.shown_us);
             expect(!is_later, &[], &run.run_id, "was started after the backup had that time");
             let is_beginning = old.get(run.run_uid.as_str()).is_some_and(|old| old.events.starts_with(&run.events));

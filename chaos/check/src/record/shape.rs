@@ -19,6 +19,9 @@ pub struct Shape {
     /// True if a run that needs attention may be left so. I8 judges whether it should have come to that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_stay_held: bool,
+    /// How many of its runs may hold a concurrency key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<super::Concurrency>,
 }
 
 /// The structure of a step, as its generator intended it.
@@ -48,6 +51,12 @@ pub struct StepShape {
     /// True if the step has `on_crash: fail`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,
+    /// The `timeout` of the step in milliseconds; 0 if it is not known.
+    #[serde(default)]
+    pub timeout_ms: u64,
+    /// True if the task reports progress all the time, and its `heartbeat_timeout` is longer than a lease can last.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_progress: bool,
 }
 
 /// What a run that nobody stops comes to: its first end, or its first request for attention.

@@ -1,10 +1,10 @@
-//! An operator moves runs to another version of their workflow: while they work, there and back, and after a failure.
+//! An operator moves runs to another version of their workflow: while they work, there and back during a pause, and after a failure.
 //!
 //! Only the second version has the step `added`, so I8 sees which version a run has followed. I11 judges that each request counts once.
 
 use std::sync::Arc;
 
-use quorus_check::record::{Prediction, Shape, StepShape};
+use quorus_check::record::{Call, Prediction, Shape, StepShape};
 use quorus_sdk::v1::{self, RunStatus, StepStatus};
 use serde_json::{Value, json};
 
@@ -82,6 +82,8 @@ async fn play(caller: &Caller, id: String, case: Case) -> anyhow::Result<()> {
     caller.cue(Target::Leader(run.shard));
     Repair::Migrate(2).send(caller, &id, 0, &new).await?;
     if case == Case::ThereAndBack {
+        let request = v1::PauseRunRequest { run_id: id.clone(), request_id: "pause".to_owned(), ..Default::default() };
+        done(caller.ask_until_known(Call::Pause { run_id: id.clone() }, || caller.client.pause_run(request.clone())).await, "pause", &id)?;
         Repair::Migrate(1).send(caller, &id, 1, &old).await?;
     }
     // Another leader may have to read the version, and to recognise the request.
@@ -91,6 +93,15 @@ async fn play(caller: &Caller, id: String, case: Case) -> anyhow::Result<()> {
         Repair::Retry.send(caller, &id, 1, &new).await?;
     } else {
         done(caller.signal(&id, "go", "go", None).await, "signal", &id)?;
+    }
+    if case == Case::ThereAndBack {
+        caller.pause(2_000).await;
+        let request = v1::ResumeRunRequest { run_id: id.clone(), request_id: "resume".to_owned(), ..Default::default() };
+        done(
+            caller.ask_until_known(Call::Resume { run_id: id.clone() }, || caller.client.resume_run(request.clone())).await,
+            "resume",
+            &id,
+        )?;
     }
     comes_to(caller, &id, RunStatus::Succeeded).await?;
     Repair::Migrate(2).send(caller, &id, 0, &new).await
