@@ -49,27 +49,29 @@ fn a_new_format_of_stored_data_becomes_active_under_faults() {
 }
 
 #[test]
-fn nodes_join_leave_and_are_replaced_under_faults() {
-    let (told, code) = sim(&["--seed", "10", "--minutes", "1", "--features", "members,minority", "--no-shrink"]);
+fn a_node_joins_under_faults_and_all_runs_end_while_a_minority_stays_broken() {
+    let folder = tempfile::tempdir().unwrap();
+    let results = folder.path().to_str().unwrap();
+    let (told, code) = sim(&["--seed", "10", "--minutes", "1", "--features", "members,minority", "--no-shrink", "--results", results]);
     assert_eq!(code, Some(0), "{told}");
     let line = told.lines().find(|line| line.starts_with("seed 10: ")).unwrap();
     let faults = line.split("; faults: ").nth(1).unwrap();
     assert!(faults.split(", ").any(|count| count.starts_with("join ")), "{told}");
+    let log = log(folder.path(), 10);
+    let (before, after) = log.split_once("last check: ends").unwrap();
+    let installed = |what: &str| before.lines().find(|line| line.contains(" Installed ") && line.contains(what)).unwrap();
+    let (_, fault) = installed("StaysBroken").split_once(" Installed ").unwrap().0.split_once("fault ").unwrap();
+    assert!(before.contains("everything has ended") && after.contains(&format!("fault {fault} Healed")), "{after}");
+    assert!(installed("Kill(Leader(0))").contains("led [0"), "the fault has hit the leader of group 0");
 }
 
 #[test]
 fn a_cluster_in_regions_survives_their_faults_and_changes_of_addresses() {
-    let folder = tempfile::tempdir().unwrap();
-    let results = folder.path().to_str().unwrap();
-    let (told, code) = sim(&["--seed", "3", "--minutes", "0.8", "--features", "regions,addresses", "--no-shrink", "--results", results]);
+    let (told, code) = sim(&["--seed", "3", "--minutes", "0.8", "--features", "regions,addresses", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
     let faults = told.lines().next().unwrap().split("; faults: ").nth(1).unwrap();
     assert!(faults.contains("region-") && faults.contains("address"), "{told}");
     assert!(told.contains("with.addresses 1") && told.contains("with.regions 1"), "{told}");
-    // This fault is planned for the leader of group 0.
-    let log = log(folder.path(), 3);
-    let isolated = log.lines().find(|line| line.contains("fault 5 isolate Installed")).unwrap();
-    assert!(isolated.contains("Leader(0)") && (isolated.contains("led [0]") || isolated.contains("led [0, ")), "{isolated}");
 }
 
 #[test]
