@@ -18,6 +18,8 @@ pub struct Stored {
     pub harmed: BTreeSet<String>,
     /// The rows of each shard in the end, on the replica that has applied most.
     pub rows: BTreeMap<u32, Rows>,
+    /// Each time that a node has deleted the beginning of a log.
+    pub log_purges: Vec<LogPurge>,
     /// Values that clients have read back.
     pub values: Vec<ReadValue>,
     /// Lists that clients got.
@@ -34,6 +36,19 @@ pub struct RemovedRun {
     pub shard: u32,
     /// When the first replica deleted it.
     pub removed_us: u64,
+}
+
+/// A deletion of log entries on a disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogPurge {
+    /// The Raft group.
+    pub group: u32,
+    /// When it was written.
+    pub at_us: u64,
+    /// The last entry that was deleted.
+    pub index: u64,
+    /// The last entry that the state is sure to include after a crash which keeps the deletion.
+    pub durable_index: u64,
 }
 
 /// What a scan of a shard's keys has found.

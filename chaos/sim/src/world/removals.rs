@@ -11,7 +11,10 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorus_check::record::{RecordedRun, RemovedRun, Stored, stored::Rows};
+use quorus_check::record::{
+    RecordedRun, RemovedRun, Stored,
+    stored::{LogPurge, Rows},
+};
 use quorus_engine::RunUid;
 use quorus_node_request::wire::{history_event, to_proto};
 use quorus_node_state::store::{Coverage, ShardStore, key::Family};
@@ -27,12 +30,15 @@ use crate::{
 /// A key begins with four bytes for its shard and one for its family.
 const PARTS_AT: usize = 5;
 const UID_BYTES: usize = 16;
+/// The last byte of the key that has a group's last purged entry. Its value ends with the index.
+const PURGED: u8 = 3;
 
-/// Global, like [`HARMED`], since a process has only one simulated world.
+/// These are global, since a process has only one simulated world.
 static REMOVED: Mutex<BTreeMap<RunUid, RemovedRun>> = Mutex::new(BTreeMap::new());
 static HARMED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+static LOG_PURGES: Mutex<Vec<LogPurge>> = Mutex::new(Vec::new());
 
-/// A disk that notes the runs which its batches remove.
+/// A disk that notes the runs and log entries which its batches remove.
 pub(super) struct WatchedDisk {
     pub(super) disk: Arc<MemoryDisk>,
     pub(super) story: Story,
@@ -61,6 +67,18 @@ impl WatchedDisk {
             HARMED.lock().extend(runs.difference(&removed).map(|(_, uid)| uid.to_string()));
         }
         removed.into_iter().try_for_each(|(shard, uid)| self.keep(batch, shard, uid))
+    }
+
+    fn note_log_purge(&self, pair: &[Op]) {
+        let [Op::Put(Table::Meta, key, value), Op::Delete(Table::Log, _) | Op::DeleteRange(Table::Log, ..)] = pair else {
+            return;
+        };
+        let (Some((group, [PURGED])), Some(index)) = (key.split_first_chunk(), value.last_chunk()) else { return };
+        let (group, index) = (u32::from_be_bytes(*group), u64::from_be_bytes(*index));
+        // A replica that is removed, or installs a snapshot, needs no entries.
+        if let Ok(Some(applied)) = quorus_raft::applied_state(&AfterCrash(self.disk.clone()), group) {
+            LOG_PURGES.lock().push(LogPurge { group, at_us: story::now_us(), index, durable_index: applied.index });
+        }
     }
 
     fn keep(&self, batch: &Batch, shard: u32, uid: RunUid) -> anyhow::Result<()> {
@@ -94,12 +112,28 @@ impl WatchedDisk {
     }
 }
 
+/// The single rows of a disk after a crash that keeps its write-ahead log, and loses the state since the last flush.
+struct AfterCrash(Arc<MemoryDisk>);
+
+impl View for AfterCrash {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
+        // The row of the last applied entry is deleted only by logged writes.
+        let current = self.0.get(table, key)?;
+        if table == Table::State && current.is_some() { self.0.get_durable(table, key) } else { Ok(current) }
+    }
+
+    fn scan(&self, _: Table, _: &[u8], _: &[u8], _: Order, _: Visit<'_>) -> Result<(), DiskError> {
+        unreachable!("the last applied entry is read without a scan")
+    }
+}
+
 impl Disk for WatchedDisk {
     fn write(&self, batch: Batch, durability: Durability) -> Result<(), DiskError> {
         // A removal that is applied is committed, even if this write fails.
         if let Err(error) = self.note_removals(&batch) {
             self.story.find(format!("I29: a run can't be read before its removal: {error:#}"));
         }
+        batch.ops().windows(2).for_each(|pair| self.note_log_purge(pair));
         self.disk.write(batch, durability)
     }
 
@@ -147,7 +181,12 @@ impl Disk for WatchedDisk {
 /// The removed runs, and the rows of all shards.
 pub(crate) fn evidence(world: &World) -> anyhow::Result<Stored> {
     let removed = REMOVED.lock();
-    let mut stored = Stored { removed: removed.values().cloned().collect(), harmed: HARMED.lock().clone(), ..Stored::default() };
+    let mut stored = Stored {
+        removed: removed.values().cloned().collect(),
+        harmed: HARMED.lock().clone(),
+        log_purges: LOG_PURGES.lock().clone(),
+        ..Stored::default()
+    };
     for shard in 1..=world.scene.shards {
         let Some(disk) = harvest::furthest(world, shard)? else { continue };
         let is_indexed = ShardStore::new(disk.clone(), shard).search_coverage()? == Coverage::AllRuns;

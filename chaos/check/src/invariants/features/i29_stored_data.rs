@@ -2,6 +2,7 @@
 //!
 //! - A removed run had ended. Its retention was over, or a client had asked for the purge.
 //! - A run that is due or was purged is gone, does not come back, and is in no key. No other run loses a row with it.
+//! - A disk deletes no log entry that its state would need after a crash.
 //! - Clients read the values that follow from their inputs.
 //! - The search index has exactly the ids and search values of the histories. A search finds each matching run once, and no other.
 //!
@@ -16,7 +17,10 @@ use crate::{
     Counterexample,
     findings::{Findings, Invariant},
     joined::Joined,
-    record::{Call, Operation, RecordedRun, RemovedRun, stored::Listing},
+    record::{
+        Call, Operation, RecordedRun, RemovedRun,
+        stored::{Listing, LogPurge},
+    },
     testimony::{self, signed},
 };
 
@@ -43,6 +47,12 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             let (found, expected) = (indexed.get(&run.run_uid).cloned().unwrap_or_default(), index_entries(run));
             findings.expect(found == expected, || about(run, format!("the search index has {found:?}, and the history {expected:?}")));
         }
+    }
+    for LogPurge { group, at_us, index, durable_index } in &stored.log_purges {
+        findings.expect(index <= durable_index, || {
+            let purge = format!("at {} ms, a log of group {group} was purged up to entry {index}", at_us / 1000);
+            Counterexample::new("", format!("{purge}, but its state was durable only up to {durable_index}"))
+        });
     }
     for value in &stored.values {
         findings.expect(value.found_sha256 == value.expected_sha256, || {
@@ -212,6 +222,16 @@ mod tests {
         assert_eq!(violated(|evidence| purge(evidence, "kept", Ending::Ok(Answer::default()))), 1);
         assert_eq!(violated(|evidence| rows(evidence).left.insert("uid-1".to_owned(), ['P'].into())), 1);
         assert_eq!(violated(|evidence| evidence.stored.harmed.insert("uid-2".to_owned())), 1);
+    }
+
+    #[test]
+    fn a_log_is_purged_only_as_far_as_the_state_is_durable() {
+        for (index, count) in [(7, 0), (8, 1)] {
+            assert_eq!(
+                violated(|evidence| evidence.stored.log_purges.push(LogPurge { index, durable_index: 7, ..LogPurge::default() })),
+                count
+            );
+        }
     }
 
     #[test]

@@ -34,6 +34,11 @@ pub(crate) fn new(_: &Scene, _: &Story) -> Arc<dyn Activity> {
     Arc::new(LargeValues::default())
 }
 
+/// I8 judges the other runs.
+fn has_succeeded(run: &v1::Run) -> bool {
+    run.status() == v1::RunStatus::Succeeded
+}
+
 impl LargeValues {
     fn compare(&self, run: &v1::Run, input: &Value) {
         let first = json!({"step": "first", "in": input});
@@ -73,18 +78,28 @@ impl Activity for LargeValues {
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
         Box::pin(async move {
-            let (mut dice, mut number) = (caller.dice(), 0);
-            while caller.pause(10_000).await {
+            let (mut dice, mut number, mut open) = (caller.dice(), 0, Vec::<(String, Value)>::new());
+            while caller.pause(13_000).await {
+                for (run_id, input) in std::mem::take(&mut open) {
+                    let Some(run) = caller.get(&run_id).await.done().filter(has_succeeded) else {
+                        open.push((run_id, input));
+                        continue;
+                    };
+                    self.compare(&run, &input);
+                    if dice.percent(50) {
+                        retention::purge(&caller, &run_id).await;
+                    }
+                }
                 number += 1;
                 let bytes = if dice.percent(40) { dice.between(440, 520) } else { dice.between(520, 6_000) };
                 let text: String = (0..bytes).map(|_| char::from(*dice.one_of(b"abcdefghijklmnopqrstuvwxyz"))).collect();
                 let (run_id, input) = (format!("{NAME}-{number}"), json!({"ms": dice.between(0, 4_000), "text": text}));
                 caller.start(NAME, &run_id, input.clone()).await;
-                if let Some(run) = caller.wait_until(&run_id, |_| false).await.filter(|run| run.status() == v1::RunStatus::Succeeded) {
+                open.push((run_id, input));
+            }
+            for (run_id, input) in open {
+                if let Some(run) = caller.wait_until(&run_id, |_| false).await.filter(has_succeeded) {
                     self.compare(&run, &input);
-                    if dice.percent(50) {
-                        retention::purge(&caller, &run_id).await;
-                    }
                 }
             }
             Ok(())

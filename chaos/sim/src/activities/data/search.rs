@@ -66,8 +66,8 @@ impl Activity for Search {
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
         Box::pin(async move {
-            let (mut dice, mut number) = (caller.dice(), 0);
-            while caller.pause(8_000).await {
+            let (mut dice, mut number, mut last) = (caller.dice(), 0, None);
+            while caller.pause(10_000).await {
                 number += 1;
                 let customer = *dice.one_of(&CUSTOMERS);
                 let run_id = format!("{customer}-{number}");
@@ -75,8 +75,12 @@ impl Activity for Search {
                 request.labels.insert("customer".to_owned(), customer.to_owned());
                 caller.start_with(request).await;
                 self.search(&caller, FIELDS[dice.index(FIELDS.len())], &mut dice).await;
-                if caller.wait_until(&run_id, |_| false).await.is_some() && dice.percent(30) {
-                    retention::purge(&caller, &run_id).await;
+                // This read shows whether the run before has its late value.
+                if let Some(before) = last.replace(run_id)
+                    && caller.get(&before).await.done().is_some()
+                    && dice.percent(30)
+                {
+                    retention::purge(&caller, &before).await;
                 }
             }
             for field in FIELDS {

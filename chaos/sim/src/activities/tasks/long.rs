@@ -1,7 +1,7 @@
 //! Tasks last three leases, while the leader of their shard dies again and again.
 //!
 //! I5 checks that they keep their attempt, I9 that their timeouts are not early, and I30 that they keep their checkpoints.
-//! A task works until a time that its input names, so a further attempt does not make the seed longer.
+//! A further attempt works only until a time that the input names, so it does not make the seed longer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,7 +47,7 @@ impl LongTasks {
         let mut number: u64 = context.last_checkpoint().unwrap_or(0);
         self.witness.note(&context, Note::Resumed(number));
         let work = async {
-            while story::now_us() < until_us {
+            while story::now_us() < until_us || (context.task().attempt == 1 && story::now() < began + self.lasts) {
                 tokio::time::sleep(EFFECT_EVERY).await;
                 self.story.write_down(LedgerEntry::about(context.task(), LedgerEvent::Effect, &worker));
                 context.progress();
@@ -110,7 +110,7 @@ impl Activity for LongTasks {
             let ids = (1..).map(|number| format!("long-{number}"));
             let mut ids = ids.filter(|id| RunHash::of("default", id).shard(caller.scene.shards) == SHARD);
             loop {
-                let times = [(LASTING, self.lasts + EFFECT_EVERY), (ENDLESS, caller.left() + 3 * self.lasts)];
+                let times = [(LASTING, self.lasts), (ENDLESS, caller.left() + 3 * self.lasts)];
                 for ((name, time), run_id) in times.into_iter().zip(&mut ids) {
                     caller.start(name, &run_id, json!({"until_us": u64::try_from((story::now() + time).as_micros())?})).await;
                 }

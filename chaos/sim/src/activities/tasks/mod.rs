@@ -3,6 +3,7 @@
 pub(super) mod doubts;
 pub(super) mod functions;
 pub(super) mod long;
+pub(super) mod misbehaving;
 pub(super) mod once;
 pub(super) mod stops;
 
