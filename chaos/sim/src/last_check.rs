@@ -3,17 +3,12 @@
 //! To make a node the leader, the disks of all others are almost full for a moment. Unlike a drain, that chooses the node, and
 //! works while a minority is broken.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use quorus_check::record::{ServiceCheck, Services};
-use quorus_node_base::disk_space::DiskSpace;
-use quorus_node_state::system::SYSTEM_GROUP;
+use quorus_node_state::system::{NodeState, SYSTEM_GROUP};
 use quorus_raft::NodeId;
 use quorus_workload::services::{Favour, LastCheck};
 
@@ -23,7 +18,7 @@ use crate::{
     scene::Scene,
     seed::run_until,
     story::Story,
-    world::{World, service},
+    world::{World, node::Machine, service},
 };
 
 const HOST: &str = "last-check";
@@ -38,8 +33,10 @@ struct Shared {
     scene: Arc<Scene>,
     story: Story,
     runs_have_ended: bool,
-    machines: Vec<u64>,
-    spaces: BTreeMap<NodeId, DiskSpace>,
+    /// The machines whose nodes are checked.
+    checked: Vec<u64>,
+    /// All machines, because a node may still join.
+    machines: Vec<Machine>,
     voters: Mutex<BTreeSet<NodeId>>,
     results: Mutex<Option<Vec<ServiceCheck>>>,
 }
@@ -53,8 +50,8 @@ impl Favour for Shared {
         if let Some(node) = favoured {
             self.story.note(format_args!("last check: node {node} is to lead"));
         }
-        for (node, space) in &self.spaces {
-            space.simulate(if favoured.is_none_or(|favoured| favoured == *node) { AMPLE } else { LOW });
+        for machine in &self.machines {
+            machine.space.simulate(if favoured.is_none() || favoured == machine.node() { AMPLE } else { LOW });
         }
     }
 
@@ -66,12 +63,15 @@ impl Favour for Shared {
 /// Checks the living nodes. Returns the results together with the ledger of the service.
 pub(crate) fn run(world: &mut World, runs_have_ended: bool) -> anyhow::Result<Services> {
     world.story.note("last check: begins");
+    // While a minority is broken, a removal may be unfinished. That node can end at any moment.
+    let cluster = world.record()?.unwrap_or_default();
+    let leaves = |node| cluster.has_removed(node) || cluster.state_of(node) == Some(NodeState::Removing);
     let shared = Arc::new(Shared {
         scene: world.scene.clone(),
         story: world.story.clone(),
         runs_have_ended,
-        machines: world.living().map(|machine| machine.number).collect(),
-        spaces: world.living().filter_map(|machine| Some((machine.node()?, machine.space.clone()))).collect(),
+        checked: world.living().filter(|machine| !machine.node().is_some_and(leaves)).map(|machine| machine.number).collect(),
+        machines: world.machines.values().cloned().collect(),
         voters: Mutex::new(voters(world)?),
         results: Mutex::default(),
     });
@@ -90,7 +90,7 @@ pub(crate) fn run(world: &mut World, runs_have_ended: bool) -> anyhow::Result<Se
 
 async fn check(shared: Arc<Shared>) -> turmoil::Result {
     let check = LastCheck {
-        site: &SimulatedSite::of(shared.scene.clone(), shared.machines.iter().copied())?,
+        site: &SimulatedSite::of(shared.scene.clone(), shared.checked.iter().copied())?,
         receiver: &format!("{}/sure", service::URL),
         has_received: &has_received,
         favour: Some(&*shared),

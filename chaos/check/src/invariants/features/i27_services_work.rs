@@ -19,7 +19,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         match outcome {
             Checked::Works => findings.look(),
             Checked::Fails(why) => {
-                findings.expect(false, || Counterexample::new("", format!("`{service}` does not work on node {node}: {why}")));
+                let place = if *node == 0 { String::new() } else { format!(" on node {node}") };
+                findings.expect(false, || Counterexample::new("", format!("`{service}` does not work{place}: {why}")));
             }
             Checked::NotActive => findings.excused("the node is drained or leaves"),
             Checked::NoVote => findings.excused("the node has no vote in the group"),
