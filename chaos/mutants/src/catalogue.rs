@@ -74,7 +74,7 @@ mutants! {
     /// A node answers reads without a check that it still leads.
     ReadWithoutQuorumCheck: "read-without-quorum-check", ["I10"];
     /// Log entries are deleted although the state that includes them is not in files yet.
-    LogPurgedTooFar: "log-purged-too-far", ["I28", "I14", "I13", "I1"];
+    LogPurgedTooFar: "log-purged-too-far", ["I29", "I28", "I14"];
     /// The range that removes some runs also deletes the runs between them.
     RangeTooWide: "range-too-wide", ["I29", "I1"];
 
