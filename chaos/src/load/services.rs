@@ -33,7 +33,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let router = axum::Router::new().fallback(move |body: String| async move { received.lock().push_str(&body) });
     let _server = AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, router).into_future()));
     let (site, has_received) = (RealSite::new(&args.endpoints)?, |mark: &str| bodies.lock().contains(mark));
-    let last_check = LastCheck { site: &site, key: None, receiver: &receiver, has_received: &has_received, favour: None }.run().await;
+    let last_check = LastCheck { site: &site, receiver: &receiver, has_received: &has_received, favour: None }.run().await;
     for check in &last_check {
         anstream::println!("node {}, {}: {}", check.node, check.service, serde_json::to_string(&check.outcome)?.trim_matches('"'));
     }

@@ -75,7 +75,7 @@ fn shape(workflow: &Workflow) -> Shape {
         steps: steps.iter().map(|step| (step.id.clone(), "STEP_STATUS_SUCCEEDED".to_owned())).collect(),
         failures: Default::default(),
     };
-    Shape { workflow: name, steps: steps.iter().map(one).collect(), predictions: [(String::new(), prediction)].into() }
+    Shape { workflow: name, steps: steps.iter().map(one).collect(), predictions: [(String::new(), prediction)].into(), ..Shape::default() }
 }
 
 /// Adds imported workflows to those that the driver starts.

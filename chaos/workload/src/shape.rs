@@ -1,6 +1,6 @@
 //! Derives the shape of a workflow, which the checkers use, from the generator's model.
 
-use quorus_check::record::{Shape, StepShape};
+use quorus_check::record::{Concurrency, Shape, StepShape};
 
 use super::model::{Definition, Kind, Retry, RunOn, Step};
 
@@ -9,7 +9,9 @@ pub fn shape(definition: &Definition) -> Shape {
     let mut steps = Vec::new();
     add(&definition.steps, "", "", &mut steps);
     add(&definition.finally, "", "", &mut steps);
-    Shape { workflow: definition.name.clone(), steps, may_stay_held: super::pace::may_need_attention(definition), ..Shape::default() }
+    let concurrency = definition.active_max.map(|limit| Concurrency { limit, on_conflict: "queue".to_owned() });
+    let may_stay_held = super::pace::may_need_attention(definition);
+    Shape { workflow: definition.name.clone(), steps, may_stay_held, concurrency, ..Shape::default() }
 }
 
 /// Adds the shapes of steps. `prefix` is the prefix of their paths, and `within` the group that

@@ -21,20 +21,20 @@ const STOPPED: &str = "the node stopped: ";
 
 /// The logs and the record of ends in a cluster's folder, from some time on. The default begins with the cluster.
 #[derive(Debug, Default)]
-pub struct Watch {
+pub(super) struct Watch {
     /// How many bytes of each file are older.
     older: BTreeMap<PathBuf, u64>,
 }
 
 impl Watch {
     /// Leaves out what has happened to a cluster so far.
-    pub fn from_now(folder: &Path) -> Self {
+    pub(super) fn from_now(folder: &Path) -> Self {
         let paths = logs(folder).map(|(_, path)| path).chain([folder.join(ENDS)]);
         Self { older: paths.filter_map(|path| Some((path.clone(), fs::metadata(path).ok()?.len()))).collect() }
     }
 
     /// The ends and panics. Only a stage records the exits of its processes, so for other clusters the logs must tell.
-    pub fn ends(&self, folder: &Path, is_stage: bool) -> anyhow::Result<Ends> {
+    pub(super) fn ends(&self, folder: &Path, is_stage: bool) -> anyhow::Result<Ends> {
         let mut ends = Ends::default();
         if folder.join(ENDS).exists() {
             let text = self.read(&folder.join(ENDS))?;
@@ -65,7 +65,7 @@ fn logs(folder: &Path) -> impl Iterator<Item = (String, PathBuf)> {
 }
 
 /// True if a ledger has a line from after this time.
-pub fn has_worked(ledger: &Path, since_us: u64) -> bool {
+pub(super) fn has_worked(ledger: &Path, since_us: u64) -> bool {
     let text = fs::read_to_string(ledger).unwrap_or_default();
     let last_us = text.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok()?["mono_us"].as_u64());
     last_us.is_some_and(|last_us| last_us > since_us)
