@@ -172,6 +172,9 @@ impl Misbehaving {
             }
             Violation::Late => {
                 tokio::time::sleep_until(until + BEYOND).await;
+                if link.requests.is_closed() {
+                    link = self.connect(Vec::new()).await?;
+                }
                 self.complete(&mut link, &task, outcome, false, true).await?;
             }
             Violation::Pause => {

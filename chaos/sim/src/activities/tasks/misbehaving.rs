@@ -63,16 +63,16 @@ impl Activity for Outcomes {
             let starts = async {
                 for number in 1_u64.. {
                     caller.start(NAME, &format!("{NAME}-{number}"), json!({})).await;
-                    if !caller.pause(10_000).await || caller.left() < lease {
+                    if !caller.pause(8_000).await || caller.left() < 2 * lease {
                         break;
                     }
                 }
             };
-            // The late worker gets the first task. It leaves early, so that the seed need not wait for its last lease.
-            let first = self.work(&caller, site.clone(), late, caller.left().saturating_sub(lease));
+            // The late worker gets the first task. Both leave early, so that the seed need not wait for their last leases.
+            let first = self.work(&caller, site.clone(), late, caller.left().saturating_sub(3 * lease / 2));
             let second = async {
                 tokio::time::sleep(lease.min(caller.left())).await;
-                self.work(&caller, site, twice, caller.left()).await;
+                self.work(&caller, site, twice, caller.left().saturating_sub(lease)).await;
             };
             tokio::join!(starts, first, second);
             Ok(())
