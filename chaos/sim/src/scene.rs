@@ -238,7 +238,8 @@ impl Scene {
         config.node.id = 0;
         config.peers.clear();
         config.bootstrap_expect = 0;
-        config.join = (1..=self.nodes).map(net::address).collect();
+        // All of the first machines may have empty disks at once.
+        config.join = self.machines().map(net::address).collect();
         config
     }
 

@@ -43,6 +43,8 @@ const QUEUES: &[&str] = &["default", "late", "misbehaving"];
 const KEYS_VALID_S: u64 = 30 * 24 * 3_600;
 /// Pause between two join tokens. A clock that jumps may let one expire.
 const TOKEN_EVERY: Duration = Duration::from_secs(20);
+/// More joins than can happen while one token is the newest.
+const TOKEN_USES: u32 = 20;
 /// Timeout of a single try.
 const TRY_WITHIN: Duration = Duration::from_secs(4);
 /// Pause between two calls that are to be refused.
@@ -185,7 +187,7 @@ async fn keep_token(client: &Client, scene: &Scene) -> anyhow::Result<()> {
         return Ok(());
     }
     loop {
-        if let Ok(made) = client.create_join_token(v1::CreateJoinTokenRequest { uses: 3, ..Default::default() }).await {
+        if let Ok(made) = client.create_join_token(v1::CreateJoinTokenRequest { uses: TOKEN_USES, ..Default::default() }).await {
             fs::write(secure::TOKEN, made.token).context("writing the join token")?;
             sleep(TOKEN_EVERY).await;
         }
