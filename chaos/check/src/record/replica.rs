@@ -112,7 +112,8 @@ impl Replica {
 }
 
 impl RecordedRun {
-    fn of(run: Run) -> Self {
+    /// A run without its events.
+    pub fn of(run: Run) -> Self {
         Self {
             status: run.status().as_str_name().to_owned(),
             namespace: run.namespace,
