@@ -57,7 +57,7 @@ impl Activity for Keys {
                 if rule.on_conflict == "queue" && dice.percent(30) {
                     caller.cancel(&format!("{}-{round}-{}", name(rule), dice.between(0, rule.limit.into()))).await;
                 }
-                caller.story.count(&format!("keys.{}", rule.on_conflict), 1);
+                caller.story.count(&format!("concurrency.{}", rule.on_conflict), 1);
             }
             Ok(())
         })

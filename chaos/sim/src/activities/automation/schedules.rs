@@ -1,7 +1,7 @@
 //! A schedule with any `overlap` fires until the faults end. Its runs can outlast its interval, and outages its catch-up window.
 //! An operator pauses, resumes, triggers and changes it, and makes and cancels backfills. I25 judges the firings.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use prost_types::Timestamp;
@@ -15,7 +15,7 @@ use quorus_sdk::v1::{self, OverlapPolicy};
 use super::{ONE_TASK, SUCCEEDED, timed, waits};
 use crate::{
     activities::{Activity, Caller, Driver, document, shape, step, workflow},
-    plan::Target,
+    plan::{self, FaultKind, Target},
     scene::Scene,
     story::{self, Story},
     world::{World, chance},
@@ -25,6 +25,9 @@ use crate::{
 const NAME: &str = "timed";
 /// A schedule keeps 1,000 firings. So a long seed has a longer interval.
 const TIMES_MAX: u64 = 300;
+const CATCH_UP_MS: i64 = 10_000;
+/// An outage in which a time is missed.
+const OUTAGE: Duration = Duration::from_secs(17);
 
 /// The record of the schedule, once its driver has returned.
 #[derive(Default)]
@@ -41,6 +44,11 @@ impl Activity for Schedules {
 
     fn shapes(&self) -> Vec<Shape> {
         vec![shape(NAME, vec![step("a", "task", &[])], SUCCEEDED)]
+    }
+
+    fn faults(&self, scene: &Scene) -> Vec<(Duration, Duration, FaultKind)> {
+        let (at, is_wanted) = (scene.turmoil / 2, Rng::for_purpose(scene.seed, "missed times").percent(15) && !scene.gentle);
+        plan::fit(scene, at, OUTAGE).filter(|_| is_wanted).map(|lasts| (at, lasts, FaultKind::PowerLossAll(0))).into_iter().collect()
     }
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
@@ -77,7 +85,7 @@ impl Operator {
             workflow: NAME.to_owned(),
             every_ms,
             last_ms: end_ms - end_ms % every_ms,
-            catch_up_ms: *dice.one_of(&[10_000, 10_000, 3_600_000]),
+            catch_up_ms: CATCH_UP_MS,
             overlap: (*dice.one_of(&["skip", "buffer_one", "allow", "cancel_other", "terminate_other"])).to_owned(),
             ..Schedule::default()
         };
