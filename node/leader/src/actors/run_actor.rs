@@ -28,13 +28,14 @@ use quorus_engine::{
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
+    formats::Format,
     limits::Meter,
     store::{ShardStore, StoreError},
 };
 use quorus_proto::log;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use self::turn::{Batch, Turn};
+use self::turn::Turn;
 use super::{
     OutboxSender, PlanError,
     effects::Effects,
@@ -260,7 +261,12 @@ impl RunState {
                     Ok(changed) => changed,
                     Err(refusal) => return Ok(Err(refusal)),
                 };
-                if let Some(batch) = turn.batches.last_mut().filter(|_| changed) {
+                // A resume that changes nothing is stored, too. Otherwise its repetition would undo a later pause.
+                if let Some(run) = self.run.as_ref().filter(|_| changed || self.with.context.system.format() >= Format::V6) {
+                    let batch = turn.batch_of(uid, run.head().seq);
+                    if !changed {
+                        batch.request_time_ms = Some(self.with.context.clock.now().0);
+                    }
                     batch.requests.insert(request_id.clone(), *digest);
                 }
                 Ok(Ok(Answer { uid, existing: false }))
@@ -346,10 +352,7 @@ impl RunState {
             turn.bytes = BYTES_MAX;
         }
         let Some(run) = &mut self.run else { return Err(Rejection::UnknownRun.into()) };
-        let uid = run.info().uid;
-        if turn.batches.last().is_none_or(|batch| batch.uid != uid) {
-            turn.batches.push(Batch::new(uid, run.head().seq, None));
-        }
+        turn.batch_of(run.info().uid, run.head().seq);
         let told = Told::before(resources, run, &decision.events);
         let (mut usage, mut traced, mut first_end, mut failed_change) = (Vec::new(), Vec::new(), None, false);
         if self.with.traces.has(run.info()) || decision.events.iter().any(is_measured) {
@@ -448,7 +451,7 @@ impl RunState {
             is_secure: self.with.context.system.is_secure(),
             objectives: self.with.context.system.objectives(),
             store: &self.with.store,
-            has_journals: self.with.context.system.format() >= quorus_node_state::formats::Format::V5,
+            has_journals: self.with.context.system.format() >= Format::V5,
         }
     }
 

@@ -304,7 +304,7 @@ impl<'a> Overlay<'a> {
             let key = notice::key(self.store.group(), NoticeKey { uid, seq: decision.expected_seq, number });
             self.batch.put(Table::State, key, notice::encode(notice));
         }
-        if let Some(time) = events.first().map(|event| event.time) {
+        if let Some(time) = events.first().map(|event| event.time).or(decision.request_time_ms.map(Timestamp)) {
             for (meter, amount) in usage.iter().cloned().filter_map(Meter::from_proto) {
                 meter::add(&mut self.meters, self.store.group(), time, &meter, amount)?;
             }

@@ -283,6 +283,22 @@ async fn a_held_run_is_paused_retried_and_migrated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_change_without_an_effect_has_none_when_it_is_repeated_later() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    apply(&client, RELEASE).await;
+    client.start_run(v1::StartRunRequest { workflow: "release".into(), run_id: "r".into(), ..Default::default() }).await.unwrap();
+    let pause = |id: &str| client.pause_run(v1::PauseRunRequest { run_id: "r".into(), request_id: id.into(), ..Default::default() });
+    let resume = |id: &str| client.resume_run(v1::ResumeRunRequest { run_id: "r".into(), request_id: id.into(), ..Default::default() });
+    resume("idle").await.unwrap();
+    pause("real").await.unwrap();
+    assert!(resume("idle").await.unwrap().paused);
+    pause("idle").await.unwrap();
+    resume("real").await.unwrap();
+    assert!(!pause("idle").await.unwrap().paused);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_signal_starts_the_run_that_is_not_there_once() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

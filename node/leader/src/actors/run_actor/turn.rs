@@ -26,6 +26,15 @@ pub(super) struct Turn {
 }
 
 impl Turn {
+    /// The batch for the next decision about a run that has this sequence.
+    pub(super) fn batch_of(&mut self, uid: RunUid, seq: u64) -> &mut Batch {
+        if self.batches.last().is_none_or(|batch| batch.uid != uid) {
+            self.batches.push(Batch::new(uid, seq, None));
+        }
+        let last = self.batches.len() - 1;
+        &mut self.batches[last]
+    }
+
     /// Returns true if the turn ends a run. Its client may wait for that on another node. A run that is watched on this
     /// node does not count: a second watcher elsewhere learns of the end up to 20 ms later.
     pub(super) fn ends_run(&self, watched: &Changes) -> bool {
@@ -60,6 +69,8 @@ pub(super) struct Batch {
     values: Vec<Bytes>,
     /// Request ids of the changes that these events carry out, each with the digest of its content.
     pub(super) requests: BTreeMap<String, RequestDigest>,
+    /// When one of them was decided that changed nothing.
+    pub(super) request_time_ms: Option<i64>,
     /// The usage that the events add to shared budgets, and the runs that they add to the counts of objectives.
     pub(super) usage: Vec<(Meter, f64)>,
     /// The notices for receivers of notifiers that the events lead to.
@@ -106,6 +117,7 @@ impl Batch {
             usage: self.usage.iter().map(|(meter, amount)| meter.to_proto(*amount)).collect(),
             notices: std::mem::take(&mut self.notices),
             history_bytes: self.history_bytes,
+            request_time_ms: self.request_time_ms,
             // The proposer sets it.
             shard_offset: 0,
         }
