@@ -87,6 +87,10 @@ if [[ $mode == --tests && $system != Linux ]]; then
     echo "setup: the tests need Linux. Use the dev container; see CONTRIBUTING.md." >&2
     exit 1
 fi
+if [[ ${CARGO_TARGET_DIR:-} == *' '* ]]; then
+    echo "setup: jemalloc can't be built in '$CARGO_TARGET_DIR'. Set CARGO_TARGET_DIR to a path without spaces." >&2
+    exit 1
+fi
 check_rust
 # Without it, scripts/runtime.sh tries conda-forge, or tests are skipped.
 if [[ $mode == --tests ]] && ! python3 -c 'import ensurepip' 2>/dev/null; then
