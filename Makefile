@@ -7,9 +7,12 @@ SHELL := /bin/bash
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorus/target
 # Compilers and tests run in other folders, so the path must be absolute.
-override CARGO_TARGET_DIR := $(if $(filter /%,$(firstword $(CARGO_TARGET_DIR))),,$(CURDIR)/)$(CARGO_TARGET_DIR)
+override CARGO_TARGET_DIR := $(if $(word 2,$(CARGO_TARGET_DIR)),$(CARGO_TARGET_DIR),$(abspath $(CARGO_TARGET_DIR)))
 # With it, `cd` prints its folder into the answers of scripts.
 unexport CDPATH
+ifneq ($(filter 0 no false,$(QUORUS_SKIP_NOTHING)),)
+unexport QUORUS_SKIP_NOTHING
+endif
 
 CARGO := scripts/cargo
 WORKSPACE := --workspace --locked

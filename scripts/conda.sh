@@ -10,13 +10,14 @@ fi
 name=$1 program=$2 package=$3
 folder=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}/$name
 
-if [[ ! -x $folder/bin/$program ]]; then
+if [[ ! -x $folder/bin/$program || -e $folder.unfinished ]]; then
     if ! command -v micromamba >/dev/null; then
         echo "$name: micromamba is not installed, and $program comes through it" >&2
         exit 1
     fi
     echo "$name: installing $package from conda-forge, once" >&2
     # An interrupted installation may have left a part.
+    mkdir -p "$folder.unfinished"
     rm -rf "$folder"
     # With --quiet, micromamba would hide its errors, too.
     if ! log=$(timeout 300 micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "$package" 2>&1); then
@@ -25,5 +26,6 @@ if [[ ! -x $folder/bin/$program ]]; then
         rm -rf "$folder"
         exit 1
     fi
+    rm -rf "$folder.unfinished"
 fi
 echo "$folder/bin"

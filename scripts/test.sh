@@ -119,7 +119,9 @@ run_suites() { # run_suites [COMMAND...]
 
 if (($# && ${#selected[@]} == 0)); then
     [[ -z $refused ]] || exit 1
-    ((${#suites[@]} == 0)) || print_notes
+    print_notes
+    # All that was asked for is skipped.
+    ((${#suites[@]})) || exit 1
     run_suites || status=$?
     print_notes
     exit "$status"
