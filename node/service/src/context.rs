@@ -193,7 +193,7 @@ impl ServiceContext {
     }
 
     /// Chooses a node with a replica of the shard, for requests to a node without one. Prefers a node that answers,
-    /// and then one in the same region.
+    /// then one whose disk works well, and then one in the same region. A replica with a hanging disk can answer no read.
     pub fn holder_of(&self, shard: GroupId) -> Option<NodeId> {
         let cluster = self.system.cluster()?;
         let placement = cluster.placements.get(&cluster.group_of(shard))?;
@@ -201,7 +201,8 @@ impl ServiceContext {
             || placement.replicas.values().filter(|replica| !replica.learner && replica.node != self.node_id).map(|replica| replica.node);
         let region = |node: NodeId| cluster.nodes.get(&node).and_then(|node| node.labels.get("region"));
         let is_far = |node: &NodeId| region(*node) != region(self.node_id);
-        nodes().filter(|node| self.liveness.seen(*node).is_some()).min_by_key(is_far).or_else(|| nodes().next())
+        let answering = nodes().filter_map(|node| Some((node, self.liveness.seen(node)?.disk)));
+        answering.min_by_key(|(node, disk)| (disk.hangs, disk.is_unfit, is_far(node))).map(|(node, _)| node).or_else(|| nodes().next())
     }
 
     /// Forwards a request to a node that has a replica of the shard, because this node has none. If that node stops
