@@ -57,7 +57,12 @@ fn by_index(world: &World, shard: u32) -> anyhow::Result<BTreeMap<u64, Vec<u64>>
     Ok(machines)
 }
 
-/// True if all replicas of each shard have applied the same entries.
+/// True if all replicas of each shard have applied the same entries, and none installs a snapshot.
 pub(super) fn have_caught_up(world: &World) -> anyhow::Result<bool> {
+    for (machine, group) in world.inhabited().flat_map(|machine| (0..=world.scene.shards).map(move |group| (machine, group))) {
+        if matches!(quorus_raft::applied_state(&*machine.disk().view(), group), Err(quorus_raft::Error::Installing { .. })) {
+            return Ok(false);
+        }
+    }
     (0..=world.scene.shards).try_fold(true, |all, shard| Ok(all && by_index(world, shard)?.len() <= 1))
 }

@@ -48,7 +48,9 @@ impl Progress {
         if after >= ADAPTS_WITHIN {
             let left = (began + RUN_WITHIN).saturating_sub(story::now());
             let ended = tokio::time::timeout(left, caller.client.wait_run(NAMESPACE, &run_id)).await;
-            self.in_time.lock().push(matches!(ended, Ok(Ok(run)) if run.status() == v1::RunStatus::Succeeded));
+            let status = ended.map(|ended| ended.map(|run| run.status()));
+            caller.story.note(format_args!("the wait for {run_id} gives {status:?}"));
+            self.in_time.lock().push(matches!(status, Ok(Ok(v1::RunStatus::Succeeded))));
             caller.story.count("sick.runs_judged", 1);
         }
     }
