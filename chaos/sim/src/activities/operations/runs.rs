@@ -220,21 +220,26 @@ async fn greet(caller: &Caller, id: String) -> anyhow::Result<()> {
     done(caller.ask_until_known(Call::Annotate { run_id: id.clone(), text }, annotate).await, "remark", &id)?;
     let watch = || async {
         let mut watch = caller.client.watch_run(v1::WatchRunRequest { run_id: id.clone(), from_sequence: 2, ..Default::default() });
-        let mut sequences = Vec::new();
+        let mut events = Vec::new();
         while let Some(part) = watch.next().await? {
-            sequences.extend(part.events.iter().map(|event| event.sequence));
+            events.extend(part.events.iter().map(|event| (event.sequence, event.r#type())));
         }
-        Ok(sequences)
+        Ok(events)
     };
     let watched = caller.insist("watch", watch).await;
-    let last = caller.insist("repeated remark", annotate).await.sequence;
-    expect(&caller.story, watched.iter().copied().eq(2..=last), format_args!("{id} has {last} events, and its watch gave {watched:?}"));
+    let has_end = watched.iter().any(|(_, kind)| *kind == v1::EventType::RunEnded);
+    let is_whole = has_end && watched.iter().zip(2..).all(|((sequence, _), expected)| *sequence == expected);
+    expect(&caller.story, is_whole, format_args!("the watch of {id} gave {watched:?}"));
+    caller.insist("repeated remark", annotate).await;
     Ok(())
 }
 
 /// A step that requires two approvals ends with the second one.
 async fn countersign(caller: &Caller, id: String) -> anyhow::Result<()> {
-    done(caller.start("countersigned", &id, json!({})).await, "start", &id)?;
+    // A leader queues a run while it does not know whether the workflow is paused.
+    if done(caller.start("countersigned", &id, json!({})).await, "start", &id)?.status() == v1::RunStatus::Queued {
+        caller.wait_until(&id, |run| run.status() != v1::RunStatus::Queued).await;
+    }
     for (subject, status) in [("ann", v1::RunStatus::Running), ("bob", v1::RunStatus::Succeeded)] {
         let (step, subject) = ("sign".to_owned(), subject.to_owned());
         let call = Call::Approve { run_id: id.clone(), step: step.clone(), subject: subject.clone(), approve: true };
