@@ -257,7 +257,7 @@ mod tests {
     fn side_by_side(mut scene: Scene, keys: [&str; 2]) -> Scene {
         let runs = [ask(&mut scene, "r", keys[0]), ask(&mut scene, "s", keys[1])];
         for uid in &runs {
-            scene.push(uid, EventType::SlotGranted);
+            scene.push(uid, event(EventType::SlotGranted));
             scene.lease(uid, "a");
         }
         for uid in &runs {
