@@ -104,7 +104,7 @@ impl Machine {
     }
 
     fn aim(&self, file: &str, thread: &str, after: u64) {
-        println!("the power goes at sync {after} of `{file}` by `{thread}`");
+        anstream::println!("the power goes at sync {after} of `{file}` by `{thread}`");
         self.disk.follow(&Order::PowerOffAt(SyncPoint { file: file.to_owned(), thread: thread.to_owned(), after }));
     }
 
@@ -201,7 +201,7 @@ async fn a_single_node_keeps_all_that_it_has_acknowledged() {
         stop.cancel();
     };
     let (kept, ()) = tokio::join!(load(&client, &stop), faults);
-    println!("{} runs are kept, and {} writes were lost", kept.len(), machine.changes_lost);
+    anstream::println!("{} runs are kept, and {} writes were lost", kept.len(), machine.changes_lost);
     assert!(machine.changes_lost > 0);
 
     for (id, uid) in &kept {

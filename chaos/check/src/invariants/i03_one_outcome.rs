@@ -37,11 +37,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         for (step, view) in &run.steps {
             step_ends(joined, run, step, view, findings);
             attempt_ends(joined, run, step, view, findings);
-            for attempt in view
-                .attempts
-                .iter()
-                .filter(|attempt| !attempt.is_builtin() || joined.evidence.setup.simulated || joined.evidence.setup.simulated)
-            {
+            for attempt in view.attempts.iter().filter(|attempt| !attempt.is_builtin() || joined.evidence.setup.simulated) {
                 as_the_worker_says(joined, run, step, attempt, findings);
             }
         }

@@ -30,7 +30,7 @@ use quorus_check::record::ends::End;
 use quorus_node_state::{
     formats::Format,
     store::ShardStore,
-    system::{ClusterInfo, SystemStore},
+    system::{ClusterInfo, stored_cluster},
 };
 use quorus_raft::{NodeId, Options, disk::MemoryDisk};
 use quorus_tasks::Tasks;
@@ -359,7 +359,7 @@ impl World {
     /// before the cluster is registered.
     pub(super) fn record(&self) -> anyhow::Result<Option<Arc<ClusterInfo>>> {
         let Some(disk) = harvest::furthest(self, 0)? else { return Ok(None) };
-        Ok(SystemStore::stored_cluster(&*disk)?)
+        Ok(stored_cluster(&*disk)?.map(Arc::new))
     }
 
     /// True if the host is running.

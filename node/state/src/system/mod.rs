@@ -73,7 +73,7 @@ pub use backup::{
     withdrawals::{Withdrawal, withdrawals},
 };
 pub use cluster::{
-    ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements,
+    ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements, get as stored_cluster,
     groups::{groups_needed, numbered},
     key_scope::KeyScope,
     members::MembersChange,

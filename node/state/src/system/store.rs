@@ -64,14 +64,6 @@ pub struct SystemView {
 }
 
 impl SystemStore {
-    /// Reads only the record of the cluster, which is much cheaper than [`Self::open`].
-    ///
-    /// # Errors
-    /// If the disk fails, or has data that this version can't read.
-    pub fn stored_cluster(disk: &dyn Disk) -> Result<Option<Arc<ClusterInfo>>, StoreError> {
-        Ok(read_view(disk)?.cluster)
-    }
-
     /// Opens the state of group 0 on a disk.
     ///
     /// # Errors

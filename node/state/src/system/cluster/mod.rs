@@ -198,6 +198,10 @@ pub(super) fn key() -> Bytes {
     KeyWriter::new(SYSTEM_GROUP, Family::Cluster, 0).finish()
 }
 
-pub(super) fn get(reader: &(impl Reader + ?Sized)) -> Result<Option<ClusterInfo>, StoreError> {
+/// Reads only the record of the cluster, without opening the whole state.
+///
+/// # Errors
+/// If the disk fails, or the record is damaged.
+pub fn get(reader: &(impl Reader + ?Sized)) -> Result<Option<ClusterInfo>, StoreError> {
     reader.read(&key())?.map(|bytes| Ok(encoding::decode_cluster(bytes)?)).transpose()
 }
