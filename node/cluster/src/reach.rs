@@ -12,6 +12,9 @@ use std::{
 use quorus_raft::{Contact, NodeId};
 use tokio::time::Instant;
 
+/// For how long a call shows that its sender is alive. Nodes probe each other much more often, also after a timeout.
+const CALL_COUNTS_FOR: Duration = Duration::from_secs(10);
+
 /// What one node has heard of the others at one moment.
 #[derive(Clone, Debug)]
 pub struct Report {
@@ -47,7 +50,7 @@ impl Reach {
         };
         let alive_ago = |node: NodeId| {
             let reported = reports.get(&node).map(|report| now.duration_since(report.at));
-            let called = contacts.get(&node).and_then(|contact| contact.called_ago);
+            let called = contacts.get(&node).and_then(|contact| contact.called_ago).filter(|ago| *ago < CALL_COUNTS_FOR.max(silence_max));
             reports.values().filter_map(|report| answered_ago(report, node)).chain(reported).chain(called).min()
         };
         let mut broken = BTreeSet::new();
@@ -94,6 +97,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_that_has_died_breaks_no_link() {
         assert_eq!(reach([[0, 100, 1_300], [100, 0, 1_000], [0; 3]], &[2]), Reach::default());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broken_link_is_forgotten_when_the_other_node_has_died() {
+        let faults = |dead_for: Duration| {
+            let contact = Contact { silent_for: dead_for + 5 * SILENCE_MAX, called_ago: Some(dead_for), ..Contact::default() };
+            Reach::of(1, &BTreeMap::from([(2, contact)]), BTreeMap::new(), SILENCE_MAX).faults(1)
+        };
+        assert_eq!([SILENCE_MAX, CALL_COUNTS_FOR].map(faults), [1, 0]);
     }
 
     #[tokio::test(start_paused = true)]
