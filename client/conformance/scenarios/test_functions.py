@@ -94,7 +94,7 @@ def test_a_step_whose_worker_dies_in_the_last_attempt_is_undone(suite, library):
     calls = [{"step": "one", "add_undo": True}, {"step": "two", "add_undo": True, "until": never}]
     compensate = {"task": {"type": "durable.undo", "queue": queue}, "with": "${self.with}"}
     with suite.worker(library, queue, QUORUS_WORKER_NAME=name) as first:
-        task = suite.task("durable", queue, step={"retry": {"max_attempts": 1}, "compensate": compensate}, calls=calls)
+        task = suite.task("durable", queue, step={"compensate": compensate}, task={"on_crash": "fail"}, calls=calls)
         task.wait_for("two", first)
         first.kill()
     with suite.worker(library, queue, QUORUS_WORKER_NAME=name):
