@@ -64,7 +64,7 @@ mutants! {
 
     // Durability and replication.
     /// Starts and outcomes are acknowledged before they are replicated.
-    AckBeforeCommit: "ack-before-commit", ["I1", "I3", "I5", "I10"];
+    AckBeforeCommit: "ack-before-commit", ["I1", "I3", "I5", "I10", "I11"];
     /// Votes and log entries count as durable when they are written, not when they are synced.
     NoFsync: "no-fsync", ["I14", "I1", "I3"];
     /// Each replica stores a time of its own clock in the state.
