@@ -157,7 +157,13 @@ fn planned_timeouts(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &S
             "QuorusHeartbeatTimeout" if planned.reports_progress => false,
             _ => continue,
         };
-        findings.expect(is_due, || {
+        // A worker that has lost its lease reports no more progress. The timeout can then come before the leader ends the lease.
+        let cause = || {
+            let attempt = view.attempts.iter().rfind(|attempt| attempt.leased.sequence < event.sequence)?;
+            let is_lost = joined.execution(run, attempt).is_none_or(|execution| matches!(execution.outcome(), "" | "lost"));
+            causes::Lease::of(joined, run, attempt).cause_of_loss().filter(|_| is_lost && failure(event) == "QuorusHeartbeatTimeout")
+        };
+        findings.expect_or_excuse(is_due, cause, || {
             Counterexample::new(run.name(), "a timeout fired that was not due")
                 .step(step)
                 .with([*first, *event].map(|at| joined.clock.event(at)))
