@@ -5,7 +5,7 @@
 //! - If the run fails or is cancelled, each step that has begun is undone, the newest first. Otherwise none is.
 //! - An attempt begins with the last checkpoint that was acknowledged, or with a later one.
 //!
-//! Sources: what the tasks have [`Noted`], histories. Limits: a run has one function, and nobody repairs it.
+//! Sources: the records of tasks ([`Noted`]), histories. Assumes that a run has one function, and gets no retry, restart or skip.
 
 use std::collections::BTreeMap;
 
