@@ -11,13 +11,14 @@
 //! by its own lease. So a leader is replaced only if a majority has lost it, and a failed attempt
 //! does not raise the term.
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, error::Error as _, io, sync::Arc, time::Duration};
 
 use openraft::{raft::TransferLeaderRequest, type_config::async_runtime::watch::WatchReceiver};
 use quorus_proto::peer::{ReadIndexRequest, raft_service_client::RaftServiceClient};
 use tokio::time::timeout;
+use tonic::Status;
 
-use crate::{NodeId, group::GroupInner, host::HostInner};
+use crate::{Host, NodeId, group::GroupInner, host::HostInner};
 
 /// Delay between the candidacies of two followers of the same group. Within a data centre, a round of votes with its
 /// fsyncs is shorter than this, so usually only one follower stands. Between distant nodes, several stand, and
@@ -36,7 +37,7 @@ const CANDIDACIES_MAX: u32 = 6;
 pub(crate) async fn connection_ended(host: Arc<HostInner>, node: NodeId) {
     // The node has several connections, and each of them ends. One check is enough.
     let Some(_check) = host.begin_check(node) else { return };
-    if !is_gone(&host, node).await {
+    if connection_error(&host, node).await.is_none() {
         return;
     }
     let groups = host.groups().into_iter().filter(|group| group.leadership.borrow().leader == Some(node));
@@ -47,15 +48,28 @@ pub(crate) async fn connection_ended(host: Arc<HostInner>, node: NodeId) {
     }
 }
 
-/// Returns true if a new connection to the node fails, or closes without an answer. A node that
-/// only answers late is not gone.
-async fn is_gone(host: &HostInner, node: NodeId) -> bool {
+impl Host {
+    /// Those of some other nodes whose machines refuse connections, as they do after the end of a process. A node that can't be
+    /// reached in any other way may be cut off, and still work.
+    pub async fn refusing_among(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let refuses = |node| async move {
+            let error = connection_error(self.inner(), node).await?;
+            let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+            causes.any(|cause| cause.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::ConnectionRefused)).then_some(node)
+        };
+        futures::future::join_all(nodes.into_iter().map(refuses)).await.into_iter().flatten().collect()
+    }
+}
+
+/// The error if a new connection to the node fails, or closes without an answer. A node that
+/// only answers late has none.
+async fn connection_error(host: &HostInner, node: NodeId) -> Option<Status> {
     let options = host.shared().options();
-    let Ok(channel) = host.shared().peers().dial(node) else { return false };
+    let channel = host.shared().peers().dial(node).ok()?;
     let question = ReadIndexRequest { cluster_id: options.cluster_id.clone(), group: 0 };
-    let answer = timeout(options.election_min, RaftServiceClient::new(channel).read_index(question)).await;
+    let answer = timeout(options.election_min, RaftServiceClient::new(channel).read_index(question)).await.ok()?;
     // A refusal by the node itself has no source. Only a connection error has one.
-    matches!(answer, Ok(Err(status)) if status.source().is_some())
+    answer.err().filter(|status| status.source().is_some())
 }
 
 /// Stands for election in a group whose leader is gone, until some replica is a candidate, or

@@ -17,7 +17,7 @@ use quorus_node_state::{
         BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,
         Reservations,
     },
-    system::{FlowCommand, SYSTEM_GROUP, SystemCommand, SystemStore},
+    system::{FlowCommand, PlacementInfo, SYSTEM_GROUP, SystemCommand, SystemStore},
 };
 use quorus_proto::{
     peer::{
@@ -41,6 +41,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How often a node reports otherwise, if it has permits or if the cluster has limits. The
 /// coordinator takes a node without reports for dead.
 const SHOW_UP: Duration = Duration::from_millis(500);
+/// How often the coordinator's node looks whether the shards without reports are down.
+const DOWN_EVERY: Duration = Duration::from_secs(1);
 
 /// Reports this node's permits to the limit coordinator, and runs the coordinator while this node
 /// leads group 0. Cheap to clone.
@@ -109,9 +111,30 @@ impl PermitPort {
         PermitServiceServer::new(self.clone())
     }
 
-    /// Sends reports until it is dropped: after each change, and at intervals while there are
-    /// limits or permits.
+    /// Reports permits, and looks for shards that are down, until it is dropped.
     pub async fn run(self) {
+        tokio::join!(self.report_all(), self.find_down_shards());
+    }
+
+    /// Tells the coordinator on this node which of the shards that it misses can have no leader.
+    async fn find_down_shards(&self) {
+        let inner = &*self.inner;
+        loop {
+            tokio::time::sleep(DOWN_EVERY).await;
+            // Without limits, there is no coordinator.
+            let Ok(missed) = self.with_coordinator(|now, coordinator| coordinator.missed_shards(now)) else { continue };
+            let Some(cluster) = inner.system.cluster() else { continue };
+            let placement = |shard: &u32| cluster.placements.get(&cluster.group_of(*shard));
+            let voters = missed.iter().filter_map(placement).flat_map(PlacementInfo::voters);
+            let others = voters.filter(|node| *node != inner.node_id).collect();
+            let gone = inner.host.refusing_among(others).await;
+            let is_down = |shard: &u32| placement(shard).is_some_and(|placement| !placement.has_majority(|node| !gone.contains(&node)));
+            self.with_coordinator(|now, coordinator| coordinator.set_down(now, missed.into_iter().filter(is_down).collect())).ok();
+        }
+    }
+
+    /// Sends a report after each change, and at intervals while there are limits or permits.
+    async fn report_all(&self) {
         let changed = self.inner.dispatcher.permits_changed();
         let mut sequence = 0;
         let mut reported_at = Instant::now();

@@ -4,11 +4,12 @@
 //! Rules:
 //! - A report has all permits that its node holds and wants. It replaces the node's last report.
 //!   Reports of one node arrive one after the other.
-//! - A new coordinator grants nothing before it knows all permits in use. It knows them when all
-//!   shards were reported by their leaders, and all permits that earlier coordinators granted have
-//!   arrived; or when every lease from before its start has expired.
-//! - If a node stops reporting or is restarted, its permits count until the leaders of all shards
-//!   have reported again. So do those that it held before it lost a shard, whose attempts go on without a leader.
+//! - A shard is *accounted for* if its leader has reported, or if it has been down for so long that its leases have expired.
+//!   Silence proves nothing: a leader that can't reach the coordinator may still renew leases.
+//! - A new coordinator grants nothing before it knows all permits in use. It knows them when all shards are accounted for, and
+//!   all permits that earlier coordinators granted have arrived. Limits without a concurrency wait for a lease at most.
+//! - If a node stops reporting or is restarted, its permits count until its shards are accounted for again. So do those
+//!   that it held before it lost a shard, whose attempts go on without a leader.
 //! - Group 0 stores how much of a budget is used: see [`super::Meter`].
 //! - Tokens of rates are reserved in group 0 before they are granted: see [`super::rates`].
 //!
@@ -34,7 +35,7 @@ const FRESH: Millis = Millis(2_000);
 pub struct CoordinatorTimes {
     /// After this time, all permits that earlier coordinators granted have arrived at their nodes.
     pub settle: Millis,
-    /// After this time, every lease from before the coordinator's start has expired.
+    /// After this time without a leader, every lease of a shard has expired.
     pub quiet: Millis,
 }
 
@@ -97,8 +98,10 @@ pub struct LimitCoordinator {
     /// every later change.
     complete: bool,
     nodes: BTreeMap<u64, Node>,
-    /// Permits of processes that have ended or lost a shard, and when each process last reported.
-    gone_processes: Vec<(Millis, BTreeMap<LimitRefs, PermitGroup>)>,
+    /// The last reports of processes that have ended, stopped reporting or lost a shard.
+    gone_processes: Vec<Node>,
+    /// Since when each shard is known to have no leader.
+    down: BTreeMap<u32, Millis>,
     in_use: BTreeMap<LimitRef, u32>,
     rates: Rates,
     breakers: BTreeMap<LimitRef, Breaker>,
@@ -118,6 +121,7 @@ impl LimitCoordinator {
             complete: false,
             nodes: BTreeMap::new(),
             gone_processes: Vec::new(),
+            down: BTreeMap::new(),
             in_use: BTreeMap::new(),
             rates: Rates::new(began, reserved),
             breakers: BTreeMap::new(),
@@ -140,15 +144,16 @@ impl LimitCoordinator {
         if node.boot == report.boot && report.sequence <= node.sequence {
             return nothing;
         }
-        let before = std::mem::take(&mut node.groups);
-        if node.boot != report.boot && !before.is_empty() {
-            self.gone_processes.push((node.seen, before));
-        } else if !node.shards.is_subset(&report.shards) && !before.is_empty() {
+        let before = std::mem::take(node);
+        if before.boot != report.boot && !before.groups.is_empty() {
+            self.gone_processes.push(before);
+        } else if !before.shards.is_subset(&report.shards) && !before.groups.is_empty() {
             // No grant is on its way to a node that reports, so these permits count as settled.
-            self.gone_processes.push((Millis(now.0.saturating_sub(self.times.settle.0)), before));
+            self.gone_processes.push(Node { seen: Millis(now.0.saturating_sub(self.times.settle.0)), ..before });
         } else {
-            self.count(&before, false);
+            self.count(&before.groups, false);
         }
+        self.down.retain(|shard, _| !report.shards.contains(shard));
         let mut wanted: Vec<usize> = (0..report.groups.len()).filter(|index| report.groups[*index].1.wanted > 0).collect();
         wanted.sort_by_key(|index| report.groups[*index].1.rank);
         for (limits, group) in &report.groups {
@@ -160,13 +165,15 @@ impl LimitCoordinator {
         *node = Node { boot: report.boot, sequence: report.sequence, seen: now, shards: report.shards, groups };
         self.forget(now);
         self.forget_idle_keys(now, rules);
-        if !self.knows_all(now) {
+        let knows_all = self.knows_all(now);
+        if !knows_all && now.0 < self.began.0 + self.times.quiet.0 {
             return nothing;
         }
         let mut granted = nothing;
         for index in wanted {
             let (limits, group) = &report.groups[index];
-            if self.others_first(now, report.node, limits, group.rank) {
+            let has_concurrency = || limits.iter().filter_map(|limit| rules.get(&limit.limit)).any(|spec| spec.concurrency.is_some());
+            if (!knows_all && has_concurrency()) || self.others_first(now, report.node, limits, group.rank) {
                 continue;
             }
             let is_spent = limits.iter().any(|limit| spent.contains(limit)) && !limits.contains(&LimitRef::compensation_marker());
@@ -194,11 +201,19 @@ impl LimitCoordinator {
     }
 
     /// True if all permits in use are known.
-    pub fn knows_all(&mut self, now: Millis) -> bool {
-        let since = now.0.saturating_sub(self.began.0);
-        let reported = since >= self.times.settle.0 && self.all_shards_since(now, self.began);
-        self.complete |= reported || since >= self.times.quiet.0;
+    fn knows_all(&mut self, now: Millis) -> bool {
+        self.complete = self.complete || (now.0 >= self.began.0 + self.times.settle.0 && self.unaccounted(now, self.began).is_empty());
         self.complete
+    }
+
+    /// The shards that no leader has reported lately, while permits depend on that.
+    pub fn missed_shards(&self, now: Millis) -> BTreeSet<u32> {
+        if self.complete && self.gone_processes.is_empty() { BTreeSet::new() } else { self.unreported(now, self.began) }
+    }
+
+    /// Sets the shards that can have no leader now, because the processes of a majority of their replicas are gone.
+    pub fn set_down(&mut self, now: Millis, shards: BTreeSet<u32>) {
+        self.down = shards.into_iter().map(|shard| (shard, self.down.get(&shard).copied().unwrap_or(now))).collect();
     }
 
     /// How much of a limit is in use, by the value of its key.
@@ -242,31 +257,38 @@ impl LimitCoordinator {
         reset
     }
 
-    fn all_shards_since(&self, now: Millis, since: Millis) -> bool {
+    fn unreported(&self, now: Millis, since: Millis) -> BTreeSet<u32> {
         let there = self.nodes.values().filter(|node| node.seen >= since && node.seen.0 + FRESH.0 >= now.0);
         let led: BTreeSet<u32> = there.flat_map(|node| &node.shards).copied().collect();
-        (1..=self.shards).all(|shard| led.contains(&shard))
+        (1..=self.shards).filter(|shard| !led.contains(shard)).collect()
     }
 
-    /// Forgets nodes that have stopped reporting. Forgets the permits of ended processes once the leaders of all
-    /// shards have reported theirs.
+    fn unaccounted(&self, now: Millis, since: Millis) -> BTreeSet<u32> {
+        let mut shards = self.unreported(now, since);
+        shards.retain(|shard| self.down.get(shard).is_none_or(|down| now.0 < down.0 + self.times.quiet.0));
+        shards
+    }
+
+    /// Forgets nodes that have stopped reporting, and the permits of gone processes whose shards are accounted for.
     fn forget(&mut self, now: Millis) {
         let gone: Vec<u64> = self.nodes.iter().filter(|(_, node)| node.seen.0 + FRESH.0 < now.0).map(|(id, _)| *id).collect();
         for id in gone {
             if let Some(node) = self.nodes.remove(&id)
                 && !node.groups.is_empty()
             {
-                self.gone_processes.push((node.seen, node.groups));
+                self.gone_processes.push(node);
             }
         }
         let gone = std::mem::take(&mut self.gone_processes);
-        for (seen, groups) in gone {
-            let age = now.0.saturating_sub(seen.0);
-            let known = age >= self.times.settle.0 && self.all_shards_since(now, Millis(seen.0 + self.times.settle.0));
-            if known || age >= self.times.quiet.0 {
-                self.count(&groups, false);
+        for process in gone {
+            let age = now.0.saturating_sub(process.seen.0);
+            let open = self.unaccounted(now, Millis(process.seen.0 + self.times.settle.0));
+            // A report can have permits of a shard that it does not name, because no quorum has acknowledged its leader yet.
+            let is_known = open.is_empty() || (age >= self.times.quiet.0 && open.is_disjoint(&process.shards));
+            if age >= self.times.settle.0 && is_known {
+                self.count(&process.groups, false);
             } else {
-                self.gone_processes.push((seen, groups));
+                self.gone_processes.push(process);
             }
         }
     }

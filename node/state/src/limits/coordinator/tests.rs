@@ -242,13 +242,49 @@ fn a_new_coordinator_grants_nothing_before_it_knows_what_is_in_use() {
     world.report_of(2, &[2, 3], &[(two.clone(), group(1, 0))]);
     assert_eq!(world.report(1, &wants), [1]);
 
-    // If the third shard has no leader, the coordinator waits until every lease from before its
-    // start has expired.
+    // If the third shard has no leader, the coordinator waits until its leases have expired.
     let mut world = World::begin(Millis(100));
+    world.coordinator.set_down(world.now, [3].into());
     world.pass(34_999);
-    assert_eq!(world.report(1, &wants), [0]);
+    world.coordinator.set_down(world.now, [3].into());
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [0]);
     world.pass(1);
-    assert_eq!(world.report(1, &wants), [2]);
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [2]);
+}
+
+#[test]
+fn a_new_coordinator_waits_for_a_silent_shard_only_with_a_concurrency() {
+    let mut world = World::begin(Millis(100));
+    let wants = [(refs(&["two"]), group(0, 5)), (refs(&["breaker"]), group(0, 5))];
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [0, 0]);
+    world.pass(HOUR);
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [0, 5]);
+    assert_eq!(world.coordinator.missed_shards(world.now), [3].into());
+    world.report(3, &[(refs(&["two"]), group(1, 0))]);
+    assert_eq!(world.report_of(1, &[1, 2], &wants[..1]), [1]);
+}
+
+#[test]
+fn what_a_cut_off_leader_holds_counts_until_its_shard_was_down_for_a_lease() {
+    let mut world = World::new();
+    let wants = [(refs(&["two"]), group(0, 2))];
+    assert_eq!(world.report(3, &wants), [2]);
+    world.pass(HOUR);
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [0]);
+    world.coordinator.set_down(world.now, [3].into());
+    world.pass(34_999);
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [0]);
+    world.pass(1);
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [2]);
+}
+
+#[test]
+fn a_silent_shard_does_not_keep_the_permits_of_other_shards() {
+    let mut world = World::new();
+    let wants = [(refs(&["two"]), group(0, 2))];
+    assert_eq!(world.report(2, &wants), [2]);
+    world.pass(35_000);
+    assert_eq!(world.report_of(1, &[1, 2], &wants), [2]);
 }
 
 #[test]

@@ -133,6 +133,16 @@ impl PlacementInfo {
         self.replicas.iter().filter(|(_, replica)| !replica.leaving).map(|(id, replica)| (*id, replica.node))
     }
 
+    /// The nodes whose replicas vote.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.values().filter(|replica| !replica.learner).map(|replica| replica.node)
+    }
+
+    /// True if more than half of the voters are on nodes that count.
+    pub fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        2 * self.voters().filter(|node| counts(*node)).count() > self.voters().count()
+    }
+
     /// True if a replica is joining or leaving.
     pub fn is_moving(&self) -> bool {
         self.replicas.values().any(|replica| replica.learner || replica.leaving)
