@@ -102,6 +102,8 @@ pub struct Seen {
     pub disk: DiskCondition,
     /// The kinds of background tasks that keep failing on the node.
     pub failing_tasks: Vec<String>,
+    /// The last change of group 0 that the node has applied; 0 if an old version does not report it.
+    pub revision: u64,
     /// What the node has heard of the others. `None` if an old version does not report it.
     pub report: Option<Report>,
 }
@@ -258,6 +260,11 @@ impl Liveness {
         self.nodes.lock().answer.values().any(|seen| seen.damaged_shards.contains(&group))
     }
 
+    /// The last change of group 0 that another node which answers has applied.
+    pub fn highest_revision(&self) -> u64 {
+        self.nodes.lock().answer.values().map(|seen| seen.revision).max().unwrap_or(0)
+    }
+
     /// True if some node did not answer its last probe.
     pub fn misses_a_node(&self) -> bool {
         !self.nodes.lock().silent.is_empty()
@@ -327,6 +334,7 @@ impl Liveness {
                     workers: answer.workers,
                     drained: answer.drained,
                     failing_tasks: condition.failing_tasks,
+                    revision: condition.revision,
                     disk: DiskCondition {
                         free_bytes: condition.free_bytes,
                         is_low: condition.disk_low,

@@ -106,13 +106,14 @@ fn differing_groups(host: &Host) -> Vec<u32> {
     host.groups().iter().filter(|group| group.differs_at().is_some()).map(Group::id).collect()
 }
 
-fn condition(disk: DiskCondition, host: &Host) -> NodeCondition {
+fn condition(disk: DiskCondition, host: &Host, revision: u64) -> NodeCondition {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     NodeCondition {
         free_bytes: disk.free_bytes,
         disk_low: disk.is_low,
         disk_delay_ms: millis(disk.delay),
         disk_hangs: disk.hangs,
+        revision,
         failing_tasks: host.tasks().failing(),
         silent_ms: quorus_node_cluster::reach::silences(&host.contacts(), host.silence_max())
             .into_iter()
@@ -176,7 +177,7 @@ impl NodeService for Prober {
             workers: running.map_or(0, |running| u32::try_from(running.gateway.view().len()).unwrap_or(u32::MAX)),
             drained: cluster.is_some_and(|cluster| cluster.is_drained(identity.node_id, self.folder.boot_id())),
             disk_unfit: disk.is_unfit,
-            condition: running.filter(|_| is_ours).map(|running| condition(disk, &running.host)),
+            condition: running.filter(|_| is_ours).map(|running| condition(disk, &running.host, self.system.revision())),
         }))
     }
 

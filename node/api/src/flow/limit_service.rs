@@ -13,7 +13,10 @@ use quorus_node_request::{
     definitions::resource,
 };
 use quorus_node_service::{ServiceContext, open_runs_here, system::change::require_format};
-use quorus_node_service::{quotas, system::STRICT_RULES};
+use quorus_node_service::{
+    quotas,
+    system::{STRICT_RULES, policies},
+};
 use quorus_node_state::{
     formats::Format,
     limits::{LimitSpec, LimitTarget},
@@ -91,8 +94,10 @@ fn stored(limit: v1::Limit) -> Result<LimitSpec, Status> {
 #[quorus_macros::service]
 impl LimitService for Api {
     async fn apply_limit(&self, request: Request<v1::ApplyLimitRequest>) -> Reply<v1::ApplyLimitResponse> {
-        let warnings = request.get_ref().limit.iter().flat_map(|limit| limit.warnings(&self.context)).collect();
+        let request_context = RequestContext::of(&request);
+        let mut warnings: Vec<_> = request.get_ref().limit.iter().flat_map(|limit| limit.warnings(&self.context)).collect();
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.limit, request.principal)).await?;
+        warnings.extend(Box::pin(policies::confirm(&self.context, &request_context, revision)).await?);
         Ok(Response::new(v1::ApplyLimitResponse { changed, revision, warnings }))
     }
 

@@ -10,6 +10,7 @@
 //!
 //! Invariant: nothing exists only in an actor's memory.
 
+mod catch_up;
 mod courier;
 mod dead_letter;
 mod drift;

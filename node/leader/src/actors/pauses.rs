@@ -32,14 +32,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Pause before a failed read of group 0 is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// How often a new leader that waits for that read looks whether it is done.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// What one leadership knows about paused workflows. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Pauses {
     system: SystemStore,
     sure: Arc<AtomicBool>,
+    done: CancellationToken,
 }
 
 impl Pauses {
@@ -57,15 +56,12 @@ impl Pauses {
                 done.cancel();
             })
         });
-        (Self { system, sure }, done.drop_guard())
+        (Self { system, sure, done: done.clone() }, done.drop_guard())
     }
 
-    /// Waits until this leader knows all that group 0 had decided before its election, but at most for `within`.
-    pub(crate) async fn catch_up(&self, within: Duration) {
-        let until = tokio::time::Instant::now() + within;
-        while !self.sure.load(Ordering::Acquire) && tokio::time::Instant::now() < until {
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
+    /// Waits until this leader knows all that group 0 had decided before its election, or until the leadership is over.
+    pub(crate) async fn until_sure(&self) {
+        self.done.cancelled().await;
     }
 
     /// True if the workflow may be paused, or if an objective or a calendar may hold the run back. False only if this

@@ -61,8 +61,6 @@ const CROWD: usize = 1_500;
 const SWEEP: Duration = Duration::from_secs(1);
 /// Maximum number of run actors that are stopped at a time.
 const SWEPT_AT_ONCE: usize = 5_000;
-/// How long a new leader waits for the latest policies. After that, it judges with those that it knows.
-const POLICIES_WITHIN: Duration = Duration::from_secs(1);
 /// About how many queued and leased steps a new leader reads at a time.
 const READ_AT_ONCE: usize = 256;
 
@@ -266,14 +264,11 @@ impl ShardState {
             return Err(quorus_raft::ProposeError::NotLeader { leader: None }.into());
         }
 
+        super::catch_up::wait(&self.led_group.pauses, &self.context).await;
         let store = ShardStore::new(self.context.disk.clone(), shard);
         // The node must know the shard's highest backup mark before this leader answers any request.
         self.context.system.marks().learn(store.mark()?);
         let (waiting, leases) = outstanding(shard, &self.context, &store, self.context.fitness.is_kept(group.id())).await?;
-        // This node may have missed a change of the policies. But shards must work while group 0 has no leader.
-        if !self.context.system.policies().is_empty() {
-            self.led_group.pauses.catch_up(POLICIES_WITHIN).await;
-        }
         let (queued, leased) = (waiting.len(), leases.len());
         let led = LedShard::new(shard, term, group.clone(), self.context.system.clone(), myself.clone());
         let dispatcher = self.context.dispatcher.clone();

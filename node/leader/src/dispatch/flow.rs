@@ -60,6 +60,11 @@ impl Dispatcher {
         self.serve_all();
     }
 
+    /// True if [`Dispatcher::set_flow`] has got this state last.
+    pub(crate) fn has_flow(&self, flow: &Arc<FlowState>) -> bool {
+        Arc::ptr_eq(&self.inner.tables.lock().flow, flow)
+    }
+
     /// Leases waiting tasks of every sub-queue, as long as workers have credits for them.
     pub(super) fn serve_all(&self) {
         let sub_queues: Vec<_> = self.inner.tables.lock().waiting.lengths().map(|(sub_queue, _)| sub_queue.clone()).collect();

@@ -63,7 +63,7 @@ pub fn warnings(context: &ServiceContext, message: &v1::Policy) -> Vec<v1::Probl
         .collect()
 }
 
-/// Waits until the leaders of all shards know the policies and triggers of this revision. Returns a warning if some don't.
+/// Waits until the leaders of all shards know the definitions of this revision. Returns a warning if some don't.
 pub async fn confirm(context: &ServiceContext, request_context: &RequestContext, revision: u64) -> Result<Option<v1::Problem>, Status> {
     // A commit may have been forwarded to this node, but these questions are its own.
     let mut request_context = request_context.clone();

@@ -274,10 +274,15 @@ impl Judgement {
         Err(errors::status(Code::FailedPrecondition, reason::TOO_MANY_DELETIONS, message))
     }
 
-    /// True if the commit has a definition that the leaders of shards must know: a policy, or a trigger while some follow runs.
+    /// True if the commit has a definition that the leaders of shards must know: a policy, a limit, a notifier, or a trigger while
+    /// some follow runs.
     pub(super) fn concerns_leaders(&self, context: &ServiceContext) -> bool {
         let is_followed = |key: &DefinitionKey| context.system.triggers().followers.contains_key(&key.namespace);
-        self.entries.iter().any(|Entry { key, .. }| key.kind.noun == "policy" || (key.kind.noun == "trigger" && is_followed(key)))
+        self.entries.iter().any(|Entry { key, .. }| match key.kind.noun {
+            "policy" | "limit" | "notifier" => true,
+            "trigger" => is_followed(key),
+            _ => false,
+        })
     }
 
     /// Adds a warning for each issuer of tokens that does not work.
