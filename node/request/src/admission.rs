@@ -26,7 +26,7 @@ use quorus_engine::Timestamp;
 use quorus_node_base::disk_space::{DiskSpace, Level};
 use quorus_raft::NodeId;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::Instant,
 };
 use tonic::Status;
@@ -62,6 +62,8 @@ pub struct Admission {
     has_room_elsewhere: Arc<AtomicBool>,
     /// True while this node tells that it can't serve requests.
     is_unready: Arc<AtomicBool>,
+    /// True while other nodes learn of changes that this one does not.
+    is_behind: watch::Sender<bool>,
     /// How many runs each namespace may start in a second. 0 for any number.
     starts: u32,
     started: Arc<Mutex<Started>>,
@@ -157,6 +159,7 @@ impl Admission {
             slow_disk: Arc::default(),
             has_room_elsewhere: Arc::default(),
             is_unready: Arc::default(),
+            is_behind: watch::Sender::default(),
             starts: 0,
             started: Arc::default(),
             waits: None,
@@ -195,6 +198,17 @@ impl Admission {
     /// Records whether this node can serve requests.
     pub fn set_ready(&self, is_ready: bool) {
         self.is_unready.store(!is_ready, Ordering::Relaxed);
+    }
+
+    /// Records whether other nodes learn of changes that this one does not.
+    pub fn set_behind(&self, is_behind: bool) {
+        self.is_behind.send_if_modified(|known| std::mem::replace(known, is_behind) != is_behind);
+    }
+
+    /// Waits until this node is behind the others, so that watches must go on at another one.
+    pub async fn until_behind(&self) {
+        // This can't fail, because `self` holds the sender.
+        self.is_behind.subscribe().wait_for(|is_behind| *is_behind).await.ok();
     }
 
     /// Records that a decision of a run has taken effect, which was asked for at this time.

@@ -1,5 +1,5 @@
 //! Streams the history of a run: first the recorded events, then new ones, until the run ends.
-//! Served from this node's own replica.
+//! Served from this node's own replica. If the node falls behind the others, the stream fails, and the client goes on elsewhere.
 
 use std::sync::Arc;
 
@@ -38,11 +38,16 @@ impl Watching {
         Self { context, uid, receiver, _commits: commits, _permit: permit }
     }
 
-    /// Waits for a change after which the history has this event, or the run may have ended. `None` if no more changes come.
+    /// Waits for a change after which the history has this event, or the run may have ended. `None` if no more changes come
+    /// to this node, or only late.
     pub(super) async fn reached(&mut self, sequence: u64) -> Option<()> {
         let receiver = self.receiver.as_mut()?;
         loop {
-            receiver.changed().await.ok()?;
+            tokio::select! {
+                biased;
+                changed = receiver.changed() => changed.ok()?,
+                () = self.context.admission.until_behind() => return None,
+            }
             if *receiver.borrow() >= sequence {
                 return Some(());
             }
@@ -125,7 +130,7 @@ pub(crate) fn watch(
                     return Ok(Some((response, (watching, store, next, ended, false))));
                 }
                 if watching.reached(next).await.is_none() {
-                    return Ok(None);
+                    return Err(errors::behind());
                 }
             }
         },

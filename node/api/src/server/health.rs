@@ -2,7 +2,8 @@
 //! that requests go to other nodes.
 //!
 //! A single shard without a leader does not count, because the node can answer for the other shards. Nor does an
-//! election. But if other nodes are better off than this one, it is not ready at once, and sends its workers away.
+//! election. But if other nodes are better off than this one, it is not ready at once, and sends its workers and
+//! watchers away.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -65,9 +66,16 @@ pub async fn follow(context: Arc<ServiceContext>, leaders: Check, network: Check
             }
         }
         context.admission.set_ready(obstacle.is_none());
+        context.admission.set_behind(obstacle.is_some() && others_can_go_on(&context));
         health.set(obstacle.is_none()).await;
         told = obstacle;
     }
+}
+
+/// True if the other nodes are a majority. Whether they are dead or this one is cut off can't be told from here.
+fn others_can_go_on(context: &ServiceContext) -> bool {
+    let voters = context.host.group(SYSTEM_GROUP).map(|group| group.status().voters).unwrap_or_default();
+    2 * voters.iter().filter(|(_, node)| *node != context.node_id).count() > voters.len()
 }
 
 /// True if a group of shards on this node has a leader. Group 0 counts only on a node without another replica.

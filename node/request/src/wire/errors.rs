@@ -303,6 +303,12 @@ pub fn no_leader(shard: u32) -> Status {
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
+/// Builds the error that ends a watch on a node which no longer learns of changes.
+pub fn behind() -> Status {
+    let message = "this node does not learn of changes at the moment; watch the run at another node";
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
 /// Builds the error for a request whose leader is alive, but can't be called from this node.
 pub fn cut_off(leader: u64) -> Status {
     let message = format!("this node can't reach node {leader}, which leads; ask another node, and check the network between the two");
