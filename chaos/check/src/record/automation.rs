@@ -48,8 +48,6 @@ pub struct Schedule {
     pub overlap: String,
     /// The call that made it.
     pub made: Span,
-    /// The calls that changed its definition, but none of the fields above.
-    pub changes: Vec<Span>,
     /// Each call that paused it, with the one that resumed it.
     pub pauses: Vec<(Span, Span)>,
     /// The run ids in the answers to requests to fire now.

@@ -5,14 +5,14 @@
 //! not recorded, or that wait for their jitter, would be lost: without a run, and without a reason
 //! in the history.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::errors;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::ScheduleKey;
 use quorus_raft::{Group, ProposeError};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{
     decide::{self, DecisionInput},
@@ -46,8 +46,9 @@ pub async fn settle(context: &Arc<ServiceContext>, group: &Group, key: &Schedule
             Err(error) => return Some(Err(errors::internal(&error))),
         };
         let ended = if decide::asks_for_runs(&definition, &state, now) {
-            // If it is unknown whether a run has ended, it counts as active.
-            firing::ended(context, key, &state.active_runs).await.unwrap_or_default()
+            // A guess could skip a time for a run that has ended.
+            let Some(ended) = firing::ended(context, key, &state.active_runs).await else { return Some(Err(runs_unknown(key))) };
+            ended
         } else {
             BTreeSet::new()
         };
@@ -76,4 +77,12 @@ pub async fn settle(context: &Arc<ServiceContext>, group: &Group, key: &Schedule
             Err(_) => return Some(Err(errors::outcome_unknown())),
         }
     }
+}
+
+fn runs_unknown(key: &ScheduleKey) -> Status {
+    let message = format!(
+        "schedule {} was not changed: a time is due, and the shard of its last run does not answer; see `quorus cluster status`",
+        key.name
+    );
+    errors::retry_later(Code::Unavailable, errors::reason::NO_LEADER, message, Duration::from_millis(200))
 }

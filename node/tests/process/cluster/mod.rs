@@ -4,6 +4,7 @@ mod addresses;
 mod audit;
 mod background;
 mod basics;
+mod behind;
 mod builtin_worker;
 mod confirmed;
 mod crashes;

@@ -187,15 +187,7 @@ impl<'j, 'e> Judged<'j, 'e> {
                 ("cancelled", "backfill") => schedule.cancelled_ms.contains(&time),
                 _ => false,
             };
-            let excuse = || match firing.reason.as_str() {
-                "paused" => self.may_be_repeated(pause?.0).then_some(LATE_TRY),
-                "overlap" => {
-                    let mut changes =
-                        schedule.changes.iter().filter(|change| change.from_us <= decided.to_us && decided.from_us <= change.to_us);
-                    changes.any(|change| self.may_be_repeated(*change)).then_some("a change of the schedule could not ask for its run")
-                }
-                _ => None,
-            };
+            let excuse = || (firing.reason == "paused" && self.may_be_repeated(pause?.0)).then_some(LATE_TRY);
             findings.expect_or_excuse(firing.status == "skipped" && is_true, excuse, || {
                 Counterexample::new("", format!("the time {time} has no run, and no true reason: {firing:?}"))
                     .with(self.joined.faults_between(at.from_us, decided.to_us))

@@ -119,11 +119,7 @@ impl Operator {
                 0 => self.pause().await,
                 1 => self.trigger(format!("now-{number}")).await,
                 2 => self.backfill(format!("backfill-{number}")).await,
-                _ => {
-                    let (change, applied) = timed(self.apply()).await;
-                    self.record.changes.push(change);
-                    applied?;
-                }
+                _ => _ = self.apply().await?,
             }
         }
         Ok(())
