@@ -102,6 +102,8 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
     context.admission.has_time_for(&start.namespace, &start.workflow, None)?;
     // Boxed, because the compiler limits how deep futures are nested.
     let started = start_here(context, led, start).boxed().await?;
+    // NO_LEADER would say that the run was not started either.
+    let refused = |refusal| if matches!(refusal, Refusal::NotLeader { .. }) { errors::outcome_unknown() } else { refused(refusal) };
     // If the run was started, but there is no permit for the signal, an error such as OVERLOADED
     // would say that nothing was done.
     let permit = context.admission.change().map_err(|_| errors::outcome_unknown())?;
