@@ -97,7 +97,7 @@ impl Script {
             "pause" => return Command::Pause { principal: principal(), reason },
             "resume" => return Command::Resume { principal: principal(), reason, raise_budget: amount(args.get("raise")) },
             "retry" => return Command::Retry { principal: principal(), reason, raise_budget: amount(args.get("raise")) },
-            "compensate" => return Command::Compensate { principal: principal(), reason, notify: None },
+            "compensate" => return Command::Compensate { principal: principal(), reason, notify: args.get("for").map(Into::into) },
             "note" => {
                 return Command::Annotate {
                     principal: principal(),

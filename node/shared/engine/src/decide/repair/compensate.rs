@@ -21,7 +21,9 @@ pub(in super::super) fn compensate(
         return Err(Rejection::PastNoReturn(decider.bound_step().unwrap_or_else(|| StepId::from(""))));
     }
     let nothing = decider.draft.index.undo_in(&None).next().is_none();
-    if nothing && status.is_final() && notify.is_none() {
+    // A parent sends its request again if it has not recorded the answer.
+    let is_repeated = notify == decider.draft.head().notify.as_ref();
+    if nothing && status.is_final() && (notify.is_none() || is_repeated) {
         return Err(Rejection::NothingToCompensate(status));
     }
     decider.may_retake_slot()?;
