@@ -137,6 +137,7 @@ fn call_text(call: &Call) -> String {
         Call::Redrive { run_id, step } => format!("redrive {step} of run {run_id}"),
         Call::Discard { run_id, reason } => format!("discard an item of run {run_id}: {reason}"),
         Call::Purge { run_id } => format!("purge run {run_id}"),
+        Call::GetRecent { run_id, max_staleness_ms } => format!("read run {run_id}, at most {max_staleness_ms} ms old"),
         Call::Get { run_id, stale } => format!("read run {run_id}{}", if *stale { ", stale is fine" } else { "" }),
         Call::Complete { step, attempt, token, repeated, late, .. } => {
             let how = match (repeated, late) {

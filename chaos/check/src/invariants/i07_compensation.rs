@@ -153,11 +153,12 @@ impl<'e> Undoing<'_, 'e> {
 
     fn doubt(&mut self, event: &'e HistoryEvent) {
         let nothing_done = event.failure.as_ref().is_some_and(|failure| failure.nothing_done);
+        // A node that gives a call back does not know its result. Nor is it known of a task with `on_crash: fail`.
+        let has_unknown_result = |step: &crate::record::StepShape| step.at_most_once || matches!(step.kind.as_str(), "http" | "emit");
         let certain = match event.outcome.as_str() {
             "failed" => !nothing_done,
             "timed_out" | "abandoned" | "suspended" => true,
-            // A node that gives a call back does not know its result.
-            "released" if self.run.planned(&event.step).is_some_and(|step| matches!(step.kind.as_str(), "http" | "emit")) => true,
+            "released" if self.run.planned(&event.step).is_some_and(has_unknown_result) => true,
             "cancelled" => false,
             _ => return,
         };

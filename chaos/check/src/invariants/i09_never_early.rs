@@ -194,17 +194,17 @@ fn retries(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'
     for (position, attempt) in view.attempts.iter().enumerate() {
         let Some(ended) = attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "failed" | "timed_out")) else { continue };
         let waits = view.attempts[..position].iter().filter(|earlier| earlier.outcome() == "suspended").count();
-        failed.entry((attempt.generation, waits)).or_default().push(ended);
+        let failures = failed.entry((attempt.generation, waits)).or_default();
+        let doubled = planned.retry_after_ms << failures.len().min(32);
+        let least = doubled.min(planned.retry_after_max_ms).max(planned.retry_after_ms);
+        failures.push(ended);
         let next = view.attempts.get(position + 1).filter(|next| next.generation == attempt.generation);
         if let Some(next) = next.filter(|_| planned.retry_after_ms > 0) {
             let pause = due_ms(ended).map_or(0, |due| due - wall_ms(ended));
-            findings.expect(pause >= signed(planned.retry_after_ms), || {
-                Counterexample::new(
-                    run.name(),
-                    format!("the pause before the next attempt was {pause} ms, less than {}", planned.retry_after_ms),
-                )
-                .step(step)
-                .with([joined.clock.event(ended), joined.clock.event(next.leased)])
+            findings.expect(pause >= signed(least), || {
+                Counterexample::new(run.name(), format!("the pause before the next attempt was {pause} ms, less than {least}"))
+                    .step(step)
+                    .with([joined.clock.event(ended), joined.clock.event(next.leased)])
             });
         }
     }

@@ -7,7 +7,7 @@
 //!   never had;
 //! - for operations `p`, `q` that did not ask for stale answers: if `p` ended before `q` was
 //!   invoked, `version(p) <= version(q)`. So no client reads an older state than any client was
-//!   told before;
+//!   told before. A read with `max_staleness` counts as invoked that much earlier;
 //! - no such operation is answered "not found" after the start of the run was acknowledged, and
 //!   before the run was removed.
 //!
@@ -55,7 +55,8 @@ fn register(joined: &Joined<'_>, run: &RunView<'_>, answers: &[(&Operation, &Ans
     // that were invoked strictly later.
     let mut moments: Vec<(u64, bool, usize)> = Vec::new();
     for (position, (operation, _)) in answers.iter().enumerate() {
-        moments.push((operation.invoked_us, false, position));
+        let older_ms = if let Call::GetRecent { max_staleness_ms, .. } = operation.call { max_staleness_ms } else { 0 };
+        moments.push((operation.invoked_us.saturating_sub(older_ms * 1000), false, position));
         moments.push((operation.ended_us.unwrap_or(u64::MAX), true, position));
     }
     moments.sort_by_key(|(at, is_end, position)| (*at, *is_end, *position));
@@ -183,6 +184,19 @@ mod tests {
             let before = answer(reads[0]).clone();
             *answer(reads[position]) = before;
             assert_only(&evidence, if stale { &[] } else { &["I10"] });
+        }
+    }
+
+    #[test]
+    fn a_read_may_go_back_only_by_its_staleness() {
+        for (max_staleness_ms, expected) in [(3_000, &[][..]), (1_000, &["I10"])] {
+            let mut evidence = legal();
+            let mut reads = reads(&mut evidence);
+            *answer(reads[3]) = answer(reads[0]).clone();
+            reads[3].call = Call::GetRecent { run_id: "r".to_owned(), max_staleness_ms };
+            reads[3].invoked_us += 2_000_000;
+            reads[3].ended_us = reads[3].ended_us.map(|ended| ended + 2_000_000);
+            assert_only(&evidence, expected);
         }
     }
 

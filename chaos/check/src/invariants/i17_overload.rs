@@ -38,7 +38,7 @@ const BOUND_TIMES: u64 = 6;
 const NO_ROOM: [&str; 6] = ["RESOURCE_EXHAUSTED", "EXHAUSTED", "OVERLOAD", "BUSY", "NO_ROOM", "TOO_MANY"];
 
 /// Words in the reasons of refusals that are unrelated to load.
-const OTHER: [&str; 3] = ["EXISTS", "CONFLICT", "PURGED"];
+const OTHER: [&str; 4] = ["EXISTS", "CONFLICT", "PURGED", "NO_LEADER"];
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     let loads: Vec<_> =

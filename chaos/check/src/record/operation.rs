@@ -125,6 +125,13 @@ pub enum Call {
         /// True if the client accepts a stale answer.
         stale: bool,
     },
+    /// Reads a run with `max_staleness`.
+    GetRecent {
+        /// The id of the run.
+        run_id: String,
+        /// The answer must have all that was committed this long before the call.
+        max_staleness_ms: u64,
+    },
     /// Sends an outcome of an attempt late or again, by a worker that misbehaves on purpose.
     Complete {
         /// Uid of the run.
@@ -196,7 +203,7 @@ impl Call {
             Self::Redrive { .. } => "redrive",
             Self::Discard { .. } => "discard",
             Self::Purge { .. } => "purge",
-            Self::Get { .. } => "get",
+            Self::Get { .. } | Self::GetRecent { .. } => "get",
             Self::Complete { .. } => "complete",
             Self::Repair { repair, .. } => repair,
         }
@@ -217,7 +224,8 @@ impl Call {
             | Self::Redrive { run_id, .. }
             | Self::Discard { run_id, .. }
             | Self::Purge { run_id }
-            | Self::Get { run_id, .. } => run_id,
+            | Self::Get { run_id, .. }
+            | Self::GetRecent { run_id, .. } => run_id,
             Self::Complete { run_uid, .. } => run_uid,
         }
     }

@@ -43,6 +43,9 @@ pub struct StepShape {
     pub attempts_max: u32,
     /// The shortest allowed pause before another attempt, in milliseconds.
     pub retry_after_ms: u64,
+    /// That pause doubles with each further failure, up to this many milliseconds. 0 if its growth is not judged.
+    #[serde(default)]
+    pub retry_after_max_ms: u64,
     /// Duration of a `wait` step, in milliseconds; 0 for other kinds.
     pub wait_ms: u64,
     /// True if a policy denies the step whenever it is ready.
