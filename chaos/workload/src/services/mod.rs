@@ -79,7 +79,7 @@ impl LastCheck<'_> {
     /// Tries the services until one fails. If none does, it leaves no definition, open run or drain behind.
     pub async fn run(&self) -> Vec<ServiceCheck> {
         let probes = Probes { check: self, marks: AtomicU64::new(0) };
-        let mut round = Round { check: self, probes, open: BTreeSet::new(), drained: None, results: Vec::new() };
+        let mut round = Round { check: self, probes, open: BTreeSet::new(), drained: None, favoured: None, results: Vec::new() };
         if let Err(error) = Box::pin(round.run()).await {
             round.results.push(result(0, "api", Err(error)));
         }
@@ -99,6 +99,7 @@ struct Round<'a> {
     /// The roles in which nodes are still to be tried.
     open: BTreeSet<(u64, Role)>,
     drained: Option<u64>,
+    favoured: Option<u64>,
     results: Vec<ServiceCheck>,
 }
 
@@ -173,6 +174,7 @@ impl Round<'_> {
 
     async fn favour(&mut self, favour: &dyn Favour, node: u64, roles: &[Role]) {
         favour.favour(Some(node));
+        self.favoured = Some(node);
         for role in roles.iter().copied() {
             let votes = |status: &Status| role.shards(status, node).next().is_some() && (role == Role::Shard || favour.votes(node));
             match self.check.until(|status| role.led(status, node).is_some() || !votes(status)).await {
@@ -203,6 +205,7 @@ impl Round<'_> {
     async fn release(&mut self) -> anyhow::Result<()> {
         if let Some(favour) = self.check.favour {
             favour.favour(None);
+            self.favoured = None;
         }
         if let Some(node) = self.drained.take() {
             ensure!(self.check.change_node(node, NodeChange::Undrain).await?, "node {node} stays drained");
@@ -220,7 +223,9 @@ impl Round<'_> {
     async fn try_role(&mut self, role: Role) -> anyhow::Result<()> {
         let before = self.check.until(|_| true).await?;
         let count = before.shards.last().map_or(1, |shard| shard.shard);
-        let led: Vec<_> = self.open.iter().filter(|(_, open)| *open == role).filter_map(|(node, _)| role.led(&before, *node)).collect();
+        // Beside a favoured node, other leaders may refuse starts.
+        let open = self.open.iter().filter(|(node, open)| *open == role && self.favoured.is_none_or(|favoured| favoured == *node));
+        let led: Vec<_> = open.filter_map(|(node, _)| role.led(&before, *node)).collect();
         let tried = join_all(led.iter().map(|shard| self.probes.leader(shard.shard, count))).await;
         let after = self.check.until(|_| true).await?;
         for (shard, tried) in led.into_iter().zip(tried) {
