@@ -52,9 +52,9 @@ sim-recorded: ## The recorded seeds with difficult situations
 	@$(MAKE) --no-print-directory sim SIM=--regressions
 
 .PHONY: mutants
-mutants: setup ## Plants bugs in simulated clusters, one after another; fails if an invariant misses one
+mutants: setup ## Plants bugs in simulated clusters, one after another; fails if an invariant misses one (PROFILE=measure for searches)
 	@scripts/planted.sh build
-	$(CARGO_TARGET_DIR)/debug/quorus-planted mutants $(ARGS)
+	$(PROGRAMS)/quorus-planted mutants $(ARGS)
 
 .PHONY: chaos
 chaos: setup ## Two short game days with real processes: kill -9 of a leader and of a worker, judged step by step

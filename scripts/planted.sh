@@ -3,7 +3,7 @@
 # without bugs.
 #
 #   scripts/planted.sh check    fails if the patch no longer fits the sources
-#   scripts/planted.sh build    builds `quorus-planted`, the simulation with the bugs
+#   scripts/planted.sh build    builds `quorus-planted`, the simulation with the bugs, with the cargo profile in PROFILE
 #   scripts/planted.sh edit     makes a copy with the bugs, in which people change or repair them
 #   scripts/planted.sh save     writes the patch from that copy
 #
@@ -87,7 +87,8 @@ build() {
     # Without --locked: cargo writes the versions and dependencies of the copy into the Cargo.lock
     # of the copy. All other packages keep their versions. The copy has the same path for each checkout, so even CI
     # gains from incremental compilation.
-    CARGO_INCREMENTAL=1 scripts/cargo build --manifest-path "$copy/Cargo.toml" --workspace --features quorus-sim/planted --bin quorus-planted
+    CARGO_INCREMENTAL=1 scripts/cargo build --manifest-path "$copy/Cargo.toml" --workspace --features quorus-sim/planted \
+        --bin quorus-planted --profile "${PROFILE:-dev}"
 }
 
 edit() {
