@@ -180,6 +180,10 @@ async fn one(args: &Args, faults: Option<String>) -> anyhow::Result<Outcome> {
     // Some seeds create a file there.
     let folder = tempfile::tempdir().context("making a folder for a seed")?;
     command.env(formats::VARIABLE, folder.path().join("quiet"));
+    // Each start of a node reads the trusted certificates several times. It calls nothing with them here, and one is enough.
+    let certificate = folder.path().join("trusted.pem");
+    std::fs::write(&certificate, rcgen::generate_simple_self_signed([])?.cert.pem()).context("writing a certificate for a seed")?;
+    command.env("SSL_CERT_FILE", certificate).env_remove("SSL_CERT_DIR");
     if let Some(faults) = faults {
         command.args(["--faults", &faults]);
     }

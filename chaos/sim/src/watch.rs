@@ -1,4 +1,5 @@
-//! Checks during a run that replicas with the same applied index have the same state, and that each shard on a disk has one replica.
+//! Checks during a run that replicas with the same applied index have the same state, that each shard on a disk has one replica,
+//! and that no entry is applied before it is synced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,17 +7,21 @@ use std::{
     time::Duration,
 };
 
-use quorus_raft::disk::Disk;
+use quorus_raft::disk::{Disk, Table};
 
 use crate::{features::splits, harvest, world::World};
 
 /// How often the replicas are compared.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// How often the latest entries are looked at. An entry that was not synced in time is synced with the next one.
+const SYNCS_EVERY: Duration = Duration::from_millis(250);
 
 /// Compares the replicas from time to time.
 #[derive(Default)]
 pub(super) struct Watch {
     next: Duration,
+    /// When the latest entries are looked at next. `Duration::MAX` after a finding.
+    next_syncs: Duration,
     /// The shards whose replicas have differed. Each is reported once.
     differing: BTreeSet<u32>,
     /// What was reported about the owners of shards.
@@ -26,6 +31,12 @@ pub(super) struct Watch {
 impl Watch {
     /// Compares the replicas if it is time for that.
     pub(super) fn look(&mut self, world: &World) -> anyhow::Result<()> {
+        // A disk that is replaced takes synced entries with it.
+        if world.elapsed() >= self.next_syncs && world.scene.members.is_none() {
+            let unsynced = unsynced_entry(world)?;
+            self.next_syncs = if unsynced.is_some() { Duration::MAX } else { world.elapsed() + SYNCS_EVERY };
+            unsynced.into_iter().for_each(|what| world.story.find(format!("I14: {what}")));
+        }
         if world.elapsed() < self.next {
             return Ok(());
         }
@@ -44,6 +55,27 @@ impl Watch {
         }
         Ok(())
     }
+}
+
+/// Names an entry that a replica has applied, although a loss of power would leave it on less than two disks.
+fn unsynced_entry(world: &World) -> anyhow::Result<Option<String>> {
+    for group in world.scene.first_groups() {
+        let index = harvest::furthest_index(world, group)?;
+        let key = [&group.to_be_bytes()[..], &index.to_be_bytes()].concat();
+        if !world.inhabited().any(|machine| machine.disk().is_unsynced(Table::Log, &key)) {
+            continue;
+        }
+        let mut synced = 0;
+        for disk in world.inhabited().map(|machine| machine.disk()).filter(|disk| !disk.is_unsynced(Table::Log, &key)) {
+            let has_entry = disk.get(Table::Log, &key)?.is_some();
+            // A replica may have purged the entry.
+            synced += u32::from(has_entry || harvest::applied(&(disk as _), group)?.is_some_and(|(_, applied)| applied == index));
+        }
+        if synced < 2 {
+            return Ok(Some(format!("entry {index} of group {group} is applied, but synced on {synced} disks")));
+        }
+    }
+    Ok(None)
 }
 
 /// The machines with a replica of a shard, by the index that they have applied.

@@ -164,6 +164,13 @@ impl MemoryDisk {
         Self { inner: Mutex::new(Inner { current, durable, settled, born, ..Inner::default() }), ..Self::default() }
     }
 
+    /// True if a batch that is not synced has written this row.
+    pub fn is_unsynced(&self, table: Table, key: &[u8]) -> bool {
+        let inner = self.inner.lock();
+        let mut ops = inner.later[inner.synced..].iter().flat_map(|written| written.batch.ops());
+        ops.any(|op| matches!(op, Op::Put(of, written, _) if *of == table && **written == *key))
+    }
+
     /// Number of batches after the last one that is synced.
     pub fn unsynced_batches(&self) -> usize {
         let inner = self.inner.lock();

@@ -162,9 +162,21 @@ impl Caller {
     ///
     /// If a document is invalid or not allowed.
     pub(crate) async fn apply(&self, documents: &[String]) -> anyhow::Result<()> {
-        if documents.is_empty() {
-            return Ok(());
+        if !documents.is_empty() {
+            self.commit(documents).await?;
         }
+        Ok(())
+    }
+
+    /// The same, until the leaders of all shards have confirmed that they know the documents.
+    pub(crate) async fn apply_confirmed(&self, documents: &[String]) -> anyhow::Result<()> {
+        while self.commit(documents).await?.warnings.iter().any(|warning| warning.code == "unconfirmed-shards") {
+            sleep(AGAIN_AFTER).await;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, documents: &[String]) -> anyhow::Result<v1::ApplyDefinitionsResponse> {
         let definitions = documents.iter().map(|text| definition(text)).collect::<anyhow::Result<_>>()?;
         let request = v1::ApplyDefinitionsRequest { commit: Some(v1::Commit { definitions, ..Default::default() }), principal: None };
         let is_final = |error: &Error| error.api().is_some_and(|api| matches!(api.code, Code::InvalidArgument | Code::PermissionDenied));
@@ -176,7 +188,12 @@ impl Caller {
         };
         let answer = self.insist("definitions", send).await.map_err(|error| anyhow::anyhow!("definitions are refused: {error:?}"))?;
         self.shared.revision.fetch_max(answer.revision, Ordering::Relaxed);
-        Ok(())
+        Ok(answer)
+    }
+
+    /// The revision of its latest definitions.
+    pub(crate) fn revision(&self) -> u64 {
+        self.shared.revision.load(Ordering::Relaxed)
     }
 
     /// Sends a request that is not recorded, until it succeeds.
@@ -200,7 +217,7 @@ impl Caller {
     }
 
     async fn send_start(&self, mut request: v1::StartRunRequest, asks: u32) -> Asked<v1::Run> {
-        request.min_revision = request.min_revision.max(self.shared.revision.load(Ordering::Relaxed));
+        request.min_revision = request.min_revision.max(self.revision());
         if request.namespace.is_empty() {
             request.namespace.clone_from(&self.namespace);
         }

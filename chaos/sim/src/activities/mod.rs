@@ -23,7 +23,9 @@ mod operations;
 mod progress;
 mod repairs;
 mod services;
+mod single_tries;
 mod tasks;
+mod watches;
 
 use std::{sync::Arc, time::Duration};
 
@@ -82,7 +84,8 @@ const ROWS: &[(Feature, New)] = &[
     (Feature::Keys, automation::keys::new),
     (Feature::Sets, automation::sets::new),
     (Feature::Pruning, automation::pruning::new),
-    // ROWS
+    (Feature::Watches, watches::new),
+    (Feature::SingleTries, single_tries::new),
 ];
 
 /// The future of a driver: `Box::pin(async move { … })`.

@@ -19,9 +19,7 @@ static WANTED: Mutex<Vec<v1::StartRunRequest>> = Mutex::new(Vec::new());
 /// Asks for some of the lost starts. Each fourth gets another request id, so it means a new run. Returns the run ids of those.
 pub(crate) fn repeat_lost(story: &Story, restored: &[RecordedRun]) -> BTreeSet<String> {
     let mut lost = story.look(|told| told.starts.clone());
-    lost.retain(|start| {
-        work::without_signals().any(|name| name == start.workflow) && restored.iter().all(|run| run.run_id != start.run_id)
-    });
+    lost.retain(|start| work::self_ending().any(|name| name == start.workflow) && restored.iter().all(|run| run.run_id != start.run_id));
     lost.truncate(REPEATED_MAX);
     let mut meant_as_new = BTreeSet::new();
     for start in lost.iter_mut().skip(1).step_by(4) {
@@ -59,7 +57,7 @@ pub(crate) fn judge(scene: &Scene, story: &Story, runs: [Vec<&RecordedRun>; 2], 
         let ids: BTreeMap<&str, &str> = runs.iter().map(|run| (run.run_uid.as_str(), run.run_id.as_str())).collect();
         let mut found = BTreeMap::new();
         // A run of these workflows has at most one child, whose id is random.
-        for run in runs.iter().filter(|run| work::without_signals().any(|name| name == run.workflow)) {
+        for run in runs.iter().filter(|run| work::self_ending().any(|name| name == run.workflow)) {
             let root = ids.get(run.parent_uid.as_str()).copied().unwrap_or(run.run_id.as_str());
             for (step, key) in keys.get(&run.run_uid).into_iter().flatten() {
                 found.insert((root.to_owned(), format!("{}/{step}", run.workflow)), (run.run_uid.clone(), key.clone()));

@@ -104,10 +104,14 @@ pub(super) enum Feature {
     Operations,
     /// Workers send outcomes late or repeatedly.
     Misbehaving,
+    /// Clients watch a run through all faults.
+    Watches,
+    /// Calls are sent once, just before faults.
+    SingleTries,
 }
 
 /// Each feature with its name, and the percentage of the seeds that have it. Those that add faults or take long are rarer.
-const ALL: [(Feature, &str, u64); 31] = [
+const ALL: [(Feature, &str, u64); 33] = [
     (Feature::Regions, "regions", 35),
     (Feature::Addresses, "addresses", 35),
     (Feature::Backup, "backup", 35),
@@ -139,6 +143,8 @@ const ALL: [(Feature, &str, u64); 31] = [
     (Feature::Search, "search", 50),
     (Feature::Operations, "operations", 50),
     (Feature::Misbehaving, "misbehaving", 50),
+    (Feature::Watches, "watches", 50),
+    (Feature::SingleTries, "single-tries", 50),
 ];
 
 impl Feature {

@@ -208,7 +208,7 @@ fn covers(files: &Storages, shards: u32, mark: Mark) -> anyhow::Result<bool> {
 /// The number of unfinished runs that need nobody but workers.
 fn open_runs(world: &World, disk: &Arc<dyn Disk>) -> anyhow::Result<u64> {
     let mut open = 0;
-    for workflow in work::without_signals() {
+    for workflow in work::self_ending() {
         let mut filter = RunFilter::all(harvest::NAMESPACE);
         filter.conditions.push(Condition::Workflow { negated: false, any: vec![Pattern::Exact(workflow.to_owned())] });
         for shard in 1..=world.scene.shards {

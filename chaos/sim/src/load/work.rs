@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorus_chaos_base::random::Rng;
-use quorus_check::record::{Call, Shape};
+use quorus_check::record::{Call, Shape, StepShape};
 use quorus_sdk::{
     Error, LedgerEntry, LedgerEvent, TaskContext, TaskError,
     v1::{self, apply_workflow_request::Definition},
@@ -32,8 +32,11 @@ use crate::{
 /// How many tasks a worker executes at a time. The long tasks of all activities together leave room for short ones.
 const CONCURRENCY: usize = 48;
 
+/// The workflow whose runs are paused and resumed.
+const PAUSED: &str = "paused-backlog";
+
 /// The workflows, as name and steps.
-const WORKFLOWS: [(&str, &str); 10] = [
+const WORKFLOWS: [(&str, &str); 12] = [
     (
         "chain",
         "
@@ -92,6 +95,17 @@ const WORKFLOWS: [(&str, &str); 10] = [
     - {id: waits, task: {type: work, queue: late}, with: {ms: 100}}",
     ),
     (
+        PAUSED,
+        "
+    - {id: waits, task: {type: work, queue: late}, with: {ms: 100}}",
+    ),
+    (
+        "undo-backlog",
+        "
+    - {id: book, task: {type: work}, with: {ms: 50}, compensate: {task: {type: work, queue: late}, with: {ms: 50}}}
+    - {id: stop, needs: [book], fail: {message: planned}}",
+    ),
+    (
         "family",
         "
     - {id: child, workflow: {name: chain}, with: {ms: \"${input.ms}\", fails: 0}}
@@ -99,15 +113,15 @@ const WORKFLOWS: [(&str, &str); 10] = [
     ),
 ];
 
-/// The names of the workflows whose runs end without a signal.
-pub(crate) fn without_signals() -> impl Iterator<Item = &'static str> {
-    WORKFLOWS.into_iter().filter(|(_, steps)| !steps.contains("signal:")).map(|(name, _)| name)
+/// The names of the workflows whose runs end without a further call.
+pub(crate) fn self_ending() -> impl Iterator<Item = &'static str> {
+    WORKFLOWS.into_iter().filter(|(name, steps)| !steps.contains("signal:") && *name != PAUSED).map(|(name, _)| name)
 }
 
 /// The shapes of the workflows with their predicted outcomes.
 pub(crate) fn shapes() -> BTreeMap<String, Shape> {
     let mut chain = vec![step("a", "task", &[]), step("b", "task", &["a"]), step("c", "task", &["b"])];
-    (chain[1].attempts_max, chain[1].retry_after_ms) = (6, 700);
+    (chain[1].attempts_max, chain[1].retry_after_ms, chain[1].retry_after_max_ms) = (6, 700, 60_000);
     let mut saga = vec![step("reserve", "task", &[]), step("charge", "task", &["reserve"]), step("ship", "task", &["charge"])];
     (saga[0].compensated, saga[1].compensated) = (true, true);
     (saga[2].attempts_max, saga[2].retry_after_ms) = (2, 500);
@@ -122,6 +136,7 @@ pub(crate) fn shapes() -> BTreeMap<String, Shape> {
     let mut harmless = vec![step("check", "task", &[])];
     (harmless[0].compensated, harmless[0].attempts_max) = (true, 1);
     let diamond = vec![step("quick", "task", &[]), step("slow", "task", &[]), step("join", "task", &["quick", "slow"])];
+    let undone = StepShape { compensated: true, ..step("book", "task", &[]) };
     let shapes = [
         ("diamond", diamond, "RUN_STATUS_SUCCEEDED"),
         ("early", vec![step("first", "task", &[]), step("go", "signal", &["first"])], "RUN_STATUS_SUCCEEDED"),
@@ -132,6 +147,8 @@ pub(crate) fn shapes() -> BTreeMap<String, Shape> {
         ("pause", pause, "RUN_STATUS_SUCCEEDED"),
         ("signalled", vec![step("go", "signal", &[]), step("then", "task", &["go"])], "RUN_STATUS_SUCCEEDED"),
         ("backlog", vec![step("waits", "task", &[])], "RUN_STATUS_SUCCEEDED"),
+        (PAUSED, vec![step("waits", "task", &[])], "RUN_STATUS_SUCCEEDED"),
+        ("undo-backlog", vec![undone, step("stop", "fail", &["book"])], "RUN_STATUS_FAILED"),
         ("family", vec![step("child", "workflow", &[]), step("last", "task", &["child"])], "RUN_STATUS_SUCCEEDED"),
     ];
     shapes.into_iter().map(|(name, steps, status)| (name.to_owned(), shape(name, steps, status))).collect()
@@ -224,7 +241,7 @@ struct Person {
     caller: Caller,
     dice: Rng,
     runs: Vec<String>,
-    /// The signals and cancels that are still to be sent.
+    /// The signals, cancels and pauses that are still to be sent.
     later: JoinSet<Asked<v1::Run>>,
 }
 
@@ -246,13 +263,16 @@ impl Person {
         self.caller.story.keep_start(request.clone());
         self.runs.push(run_id.clone());
         let (caller, needs_signal) = (self.caller.clone(), steps.contains("signal:"));
-        if needs_signal {
+        let is_paused = workflow == PAUSED;
+        if needs_signal || is_paused {
             // A start with an unknown outcome could take effect after its signal was refused.
             caller.start_with(request).await;
         } else {
             caller.try_start(request).await;
         }
-        if needs_signal || self.dice.percent(6) {
+        if is_paused {
+            self.later.spawn_local(pause_and_resume(caller, run_id));
+        } else if needs_signal || self.dice.percent(6) {
             let after = Duration::from_millis(self.dice.between(0, 6_000));
             self.later.spawn_local(async move {
                 tokio::time::sleep(after).await;
@@ -264,6 +284,15 @@ impl Person {
             });
         }
     }
+}
+
+/// Pauses a run whose task waits. It is resumed after the last fault, so that no new leader queues the task again.
+async fn pause_and_resume(caller: Caller, run_id: String) -> Asked<v1::Run> {
+    let pause = v1::PauseRunRequest { run_id: run_id.clone(), request_id: "pause".to_owned(), ..Default::default() };
+    caller.ask_until_known(Call::Pause { run_id: run_id.clone() }, || caller.client.pause_run(pause.clone())).await;
+    tokio::time::sleep(caller.left().saturating_sub(Duration::from_secs(1))).await;
+    let resume = v1::ResumeRunRequest { run_id: run_id.clone(), request_id: "resume".to_owned(), ..Default::default() };
+    caller.ask_until_known(Call::Resume { run_id }, || caller.client.resume_run(resume.clone())).await
 }
 
 /// The request that applies a workflow with these steps.

@@ -52,15 +52,20 @@ pub(crate) fn new(scene: &Scene, _: &Story) -> Arc<dyn Activity> {
     Arc::new(Limits { concurrency: *dice.one_of(&[1, 1, 2]), burst: *dice.one_of(&[1, 2]), terms: Mutex::default() })
 }
 
-impl Activity for Limits {
-    fn definitions(&self) -> Vec<String> {
+impl Limits {
+    fn limits(&self) -> [String; 3] {
         let limit = |name, rule: String| document("Limit", name, &format!("namespaces: [default], {rule}"));
-        vec![
+        [
             limit("narrow", format!("concurrency: {}", self.concurrency)),
             limit("paced", format!("rate: {{count: 1, per: {TOKEN_EACH_MS}ms, burst: {}}}", self.burst)),
             limit("fused", format!("key: '${{input.name}}', breaker: {{failures: 1, open_for: {OPEN_MS}ms}}")),
-            workflow(WORKFLOW, STEPS),
         ]
+    }
+}
+
+impl Activity for Limits {
+    fn definitions(&self) -> Vec<String> {
+        vec![workflow(WORKFLOW, STEPS)]
     }
 
     fn shapes(&self) -> Vec<Shape> {
@@ -71,6 +76,9 @@ impl Activity for Limits {
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
         Box::pin(async move {
+            // A node that is away misses these limits, and may lead later.
+            caller.pause(4_000).await;
+            caller.apply_confirmed(&self.limits()).await?;
             futures::join!(one_after_another(&caller, 1), one_after_another(&caller, 2));
             Ok(())
         })

@@ -1,9 +1,10 @@
 //! One trigger takes posted events, each of them twice. A second one follows the ends of its runs, and a third one polls.
 //! An operator pauses and resumes them. I25 judges their runs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorus_chaos_base::random::Rng;
 use quorus_check::record::{Evidence, Shape, automation::Trigger};
 use quorus_sdk::v1;
 use serde_json::json;
@@ -11,7 +12,8 @@ use serde_json::json;
 use super::{ONE_TASK, SUCCEEDED, waits};
 use crate::{
     activities::{Activity, Caller, Driver, document, shape, step, workflow},
-    plan::Target,
+    features::sickness::Sickness,
+    plan::{self, FaultKind, Target},
     scene::Scene,
     story::Story,
     world::{World, hooks},
@@ -24,6 +26,9 @@ const POLLED: &str = "polled";
 const TRIGGERS: [&str; 3] = [POSTED, FOLLOWING, POLLED];
 const FETCH: &str = "fetch";
 const POLL_EVERY_S: u64 = 13;
+/// While all disks are this full, no run is started.
+const FULL: Sickness = Sickness::FullDisk(8);
+const FULL_FOR: Duration = Duration::from_secs(4);
 
 struct Triggers {
     /// The events that the source of the polls has.
@@ -56,7 +61,6 @@ impl Activity for Triggers {
             workflow(POLLED, "steps: [{id: a, set: 1}]"),
             workflow(FETCH, &format!("steps: [{{id: a, task: {{type: work}}, with: {{ms: 400}}}}], output: {{{output}}}")),
             trigger(POSTED, "auth: {unsigned: true}, event_id: '${event.body.number}'", "event.body.number"),
-            trigger(FOLLOWING, &format!("after: {{workflows: [{POSTED}]}}"), "event.body.input.event"),
             poll(POLL_EVERY_S),
         ]
     }
@@ -64,6 +68,12 @@ impl Activity for Triggers {
     fn shapes(&self) -> Vec<Shape> {
         let kinds = [(POSTED, "task"), (FOLLOWING, "set"), (POLLED, "set"), (FETCH, "task")];
         kinds.map(|(name, kind)| shape(name, vec![step("a", kind, &[])], SUCCEEDED)).into()
+    }
+
+    fn faults(&self, scene: &Scene) -> Vec<(Duration, Duration, FaultKind)> {
+        let (at, is_wanted) = (scene.turmoil / 2, Rng::for_purpose(scene.seed, "refused events").percent(30));
+        let lasts = plan::fit(scene, at, FULL_FOR).filter(|_| is_wanted);
+        (1..=scene.nodes).filter_map(|node| Some((at, lasts?, FaultKind::Sick(Target::Node(node), FULL)))).collect()
     }
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
@@ -87,7 +97,10 @@ impl Activity for Triggers {
 impl Triggers {
     async fn post(&self, caller: &Caller) -> anyhow::Result<()> {
         let (mut dice, mut number) = (caller.dice(), 0);
-        while caller.pause(10_000).await {
+        // A node that is away misses this trigger, and may lead later.
+        caller.pause(8_000).await;
+        caller.apply_confirmed(&[trigger(FOLLOWING, &format!("after: {{workflows: [{POSTED}]}}"), "event.body.input.event")]).await?;
+        while until_next_event(caller, if number == 0 { 500 } else { 10_000 }).await {
             number += 1;
             caller.cue(Target::Leader(u32::try_from(dice.between(1, caller.scene.shards.into()))?));
             for is_repeated in [false, true] {
@@ -129,6 +142,14 @@ impl Triggers {
         }
         Ok(())
     }
+}
+
+/// Pauses, but only until just before the disks are full. Then the event's run ends while starts are refused.
+async fn until_next_event(caller: &Caller, mean_ms: u64) -> bool {
+    let now = caller.scene.turmoil.saturating_sub(caller.left());
+    let full = caller.scene.faults.iter().filter(|fault| matches!(fault.what, FaultKind::Sick(_, FULL)));
+    let until = full.filter_map(|fault| fault.at.checked_sub(now + Duration::from_millis(700))).min();
+    tokio::time::timeout(until.unwrap_or(caller.scene.turmoil), caller.pause(mean_ms)).await.unwrap_or_else(|_| caller.goes_on())
 }
 
 async fn pause_in_turn(caller: &Caller) {
