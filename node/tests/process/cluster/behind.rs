@@ -7,7 +7,10 @@ use quorus_sdk::{Client, Error, Options};
 use tonic::{Code, Status, Streaming};
 use tonic_health::pb::health_check_response::ServingStatus;
 
-use crate::harness::*;
+use crate::harness::{
+    runs::{get, until_step},
+    *,
+};
 
 fn document(kind: &str, name: &str, spec: &str) -> String {
     format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
@@ -25,10 +28,10 @@ fn impatient(cluster: &Cluster, node: u64, seconds: u64) -> Client {
 /// Starts the run `r`, which ends with a signal.
 async fn start_waiting(client: &Client) {
     start(client, "waits", "r", apply(client, &waiting_workflow()).await).await;
-    until_step(client, "r", "go", StepStatus::Waiting).await;
+    until_step(client, "r", "go", StepStatus::Awaiting).await;
 }
 
-async fn signal(client: &Client) -> Result<v1::SignalRunResponse, Error> {
+async fn signal(client: &Client) -> Result<v1::Run, Error> {
     client.signal_run(v1::SignalRunRequest { run_id: "r".into(), name: "go".into(), signal_id: "go".into(), ..Default::default() }).await
 }
 
