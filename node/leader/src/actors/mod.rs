@@ -10,7 +10,6 @@
 //!
 //! Invariant: nothing exists only in an actor's memory.
 
-mod catch_up;
 mod courier;
 mod dead_letter;
 mod drift;

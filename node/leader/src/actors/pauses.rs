@@ -30,8 +30,14 @@ use quorus_node_state::{
 use quorus_tasks::Restartable;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::LeaderContext;
+
 /// Pause before a failed read of group 0 is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// How long a new leader waits for that read. By then, the other nodes have answered a probe since the election.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+/// How often it looks whether the dispatcher has the limits that this node knows.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// What one leadership knows about paused workflows. Cheap to clone.
 #[derive(Clone)]
@@ -59,9 +65,16 @@ impl Pauses {
         (Self { system, sure, done: done.clone() }, done.drop_guard())
     }
 
-    /// Waits until this leader knows all that group 0 had decided before its election, or until the leadership is over.
-    pub(crate) async fn until_sure(&self) {
-        self.done.cancelled().await;
+    /// Waits until this leader knows all that group 0 had decided before its election. A node that was away would otherwise give
+    /// tasks out beyond a new limit, and end runs without a notice for a new trigger or notifier.
+    ///
+    /// Shards must also work while group 0 has no leader. Then it is enough that no node which answers knows more.
+    pub(crate) async fn catch_up(&self, context: &LeaderContext) {
+        let is_outdated = || context.liveness.highest_revision() > self.system.revision();
+        while tokio::time::timeout(ANSWERS_WITHIN, self.done.cancelled()).await.is_err() && is_outdated() {}
+        while !context.dispatcher.has_flow(&self.system.flow()) {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
     }
 
     /// True if the workflow may be paused, or if an objective or a calendar may hold the run back. False only if this

@@ -264,7 +264,7 @@ impl ShardState {
             return Err(quorus_raft::ProposeError::NotLeader { leader: None }.into());
         }
 
-        super::catch_up::wait(&self.led_group.pauses, &self.context).await;
+        self.led_group.pauses.catch_up(&self.context).await;
         let store = ShardStore::new(self.context.disk.clone(), shard);
         // The node must know the shard's highest backup mark before this leader answers any request.
         self.context.system.marks().learn(store.mark()?);
