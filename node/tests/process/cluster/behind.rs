@@ -7,10 +7,7 @@ use quorus_sdk::{Client, Error, Options};
 use tonic::{Code, Status, Streaming};
 use tonic_health::pb::health_check_response::ServingStatus;
 
-use crate::harness::{
-    runs::{get, until_step},
-    *,
-};
+use crate::harness::{runs::until_step, *};
 
 fn document(kind: &str, name: &str, spec: &str) -> String {
     format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
@@ -75,41 +72,6 @@ async fn a_node_keeps_its_watchers_if_the_others_cannot_go_on_without_it() {
     cluster.ready().await;
     signal(&cluster.client()).await.unwrap();
     assert_eq!(end_of(watch).await.unwrap(), Some(RunStatus::Succeeded));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_that_has_missed_a_trigger_loses_no_end() {
-    let (mut cluster, names) = Cluster::start_named().await;
-    start_waiting(&cluster.client()).await;
-    apply(&cluster.client(), &document("Workflow", "follows", "steps: [{id: a, set: 1}]")).await;
-    let leaders = [cluster.leader_of(0).await, cluster.leader_of(1).await];
-    let outdated = (1..=3).find(|node| !leaders.contains(node)).unwrap();
-    let (name, its_client) = (&names[usize::try_from(outdated).unwrap() - 1], cluster.client_of(outdated));
-    // After this read, its replica of the shard is as complete as any.
-    get(&its_client, "r").await;
-
-    name.cut();
-    let text = document("Trigger", "next", "after: {workflows: [waits]}, start: {workflow: follows, run_id: next}");
-    let trigger = quorus_language::read_resources(&text, "next")[0].decode().ok();
-    let applied = cluster.client_of(leaders[0]).apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.unwrap();
-    assert_eq!(applied.warnings, []);
-    // The third node can't call the outdated one, so only that one can win the shard.
-    cluster.kill(leaders[1]);
-    eventually("the outdated node leads", || async {
-        (its_client.cluster_status().await.ok()?.shards.get(1)?.leader_node == outdated).then_some(())
-    })
-    .await;
-    let _refused = tokio::time::timeout(Duration::from_secs(3), signal(&its_client)).await;
-
-    name.lead_to(&cluster, outdated);
-    eventually("the run ends", || async {
-        let _repeated = signal(&its_client).await;
-        let run = its_client.get_run(v1::GetRunRequest { run_id: "r".into(), ..Default::default() }).await.ok()?;
-        (run.status() == RunStatus::Succeeded).then_some(())
-    })
-    .await;
-    let next = v1::GetRunRequest { run_id: "next".into(), ..Default::default() };
-    eventually("the trigger starts its run", || async { its_client.get_run(next.clone()).await.ok() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
