@@ -68,10 +68,17 @@ impl Pauses {
     /// Waits until this leader knows all that group 0 had decided before its election. A node that was away would otherwise give
     /// tasks out beyond a new limit, and end runs without a notice for a new trigger or notifier.
     ///
-    /// Shards must also work while group 0 has no leader. Then it is enough that no node which answers knows more.
+    /// Shards must also work while group 0 has no leader. Then it is enough that no node which answers knows more. The wait
+    /// also ends before it endangers leases.
     pub(crate) async fn catch_up(&self, context: &LeaderContext) {
         let is_outdated = || context.liveness.highest_revision() > self.system.revision();
-        while tokio::time::timeout(ANSWERS_WITHIN, self.done.cancelled()).await.is_err() && is_outdated() {}
+        let until = tokio::time::Instant::now() + context.dispatcher.times().reconnect();
+        while tokio::time::timeout(ANSWERS_WITHIN, self.done.cancelled()).await.is_err() && is_outdated() {
+            if tokio::time::Instant::now() >= until {
+                tracing::warn!("this node gets no changes of group 0, and leads with the definitions that it knows");
+                break;
+            }
+        }
         while !context.dispatcher.has_flow(&self.system.flow()) {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
