@@ -29,7 +29,7 @@ use crate::{
 
 const WORKFLOW: &str = "single-try";
 const SIGNAL: &str = "go";
-/// Before each fault, each node gets so many calls. Each is at another stage when the fault begins.
+/// The number of calls to each node before a fault. They begin at different times.
 const CALLS: u32 = 5;
 /// A call waits for this long after its fault, when a replaced leader learns of its successor.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(3);

@@ -303,7 +303,7 @@ pub fn no_leader(shard: u32) -> Status {
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
-/// Builds the error that ends a watch on a node which no longer learns of changes.
+/// Builds the error that ends a watch on a node which is behind the others.
 pub fn behind() -> Status {
     let message = "this node does not learn of changes at the moment; watch the run at another node";
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
