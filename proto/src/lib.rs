@@ -50,6 +50,17 @@ pub const MAX_MESSAGE_METADATA: &str = "max_message_bytes";
 /// Metadata with the reason for a call, as a text in UTF-8. It counts if the request has no `reason` of its own.
 pub const REASON_METADATA: &str = "quorus-reason-bin";
 
+/// Metadata with a random id for a call and the number of the try, from 0, such as `4f1c.2`. With it, a try that arrives late does
+/// not change definitions or settings after a later try.
+pub const TRY_METADATA: &str = "quorus-try";
+
+impl log::CallTry {
+    /// True if the call may have had an earlier try.
+    pub fn is_repeated(&self) -> bool {
+        self.numbers.iter().any(|number| *number > 0)
+    }
+}
+
 /// How many characters of [`REASON_METADATA`] are recorded.
 pub const REASON_CHARS_MAX: usize = 256;
 

@@ -641,7 +641,9 @@ type ApplyNotifierResponse struct {
 	// False if it was the same before.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// Position of the change.
-	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Names the shards whose leaders have not confirmed the change.
+	Warnings      []*Problem `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -688,6 +690,13 @@ func (x *ApplyNotifierResponse) GetRevision() uint64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *ApplyNotifierResponse) GetWarnings() []*Problem {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // DeleteNotifierRequest is the request of NotifierService.DeleteNotifier.
@@ -1150,10 +1159,11 @@ const file_quorus_v1_notifier_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"{\n" +
 	"\x14ApplyNotifierRequest\x12/\n" +
 	"\bnotifier\x18\x01 \x01(\v2\x13.quorus.v1.NotifierR\bnotifier\x122\n" +
-	"\tprincipal\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"M\n" +
+	"\tprincipal\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"}\n" +
 	"\x15ApplyNotifierResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"_\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x12.quorus.v1.ProblemR\bwarnings\"_\n" +
 	"\x15DeleteNotifierRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x122\n" +
 	"\tprincipal\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"4\n" +
@@ -1232,7 +1242,8 @@ var file_quorus_v1_notifier_proto_goTypes = []any{
 	nil,                            // 18: quorus.v1.HttpReceiver.HeadersEntry
 	(*Metadata)(nil),               // 19: quorus.v1.Metadata
 	(*Principal)(nil),              // 20: quorus.v1.Principal
-	(*timestamppb.Timestamp)(nil),  // 21: google.protobuf.Timestamp
+	(*Problem)(nil),                // 21: quorus.v1.Problem
+	(*timestamppb.Timestamp)(nil),  // 22: google.protobuf.Timestamp
 }
 var file_quorus_v1_notifier_proto_depIdxs = []int32{
 	19, // 0: quorus.v1.Notifier.metadata:type_name -> quorus.v1.Metadata
@@ -1246,26 +1257,27 @@ var file_quorus_v1_notifier_proto_depIdxs = []int32{
 	18, // 8: quorus.v1.HttpReceiver.headers:type_name -> quorus.v1.HttpReceiver.HeadersEntry
 	2,  // 9: quorus.v1.ApplyNotifierRequest.notifier:type_name -> quorus.v1.Notifier
 	20, // 10: quorus.v1.ApplyNotifierRequest.principal:type_name -> quorus.v1.Principal
-	20, // 11: quorus.v1.DeleteNotifierRequest.principal:type_name -> quorus.v1.Principal
-	14, // 12: quorus.v1.ListNotifiersResponse.notifiers:type_name -> quorus.v1.NotifierStatus
-	2,  // 13: quorus.v1.NotifierStatus.notifier:type_name -> quorus.v1.Notifier
-	21, // 14: quorus.v1.NotifierStatus.changed_at:type_name -> google.protobuf.Timestamp
-	20, // 15: quorus.v1.NotifierStatus.changed_by:type_name -> quorus.v1.Principal
-	20, // 16: quorus.v1.TestNotifierRequest.principal:type_name -> quorus.v1.Principal
-	17, // 17: quorus.v1.TestNotifierResponse.receivers:type_name -> quorus.v1.TestedReceiver
-	8,  // 18: quorus.v1.NotifierService.ApplyNotifier:input_type -> quorus.v1.ApplyNotifierRequest
-	10, // 19: quorus.v1.NotifierService.DeleteNotifier:input_type -> quorus.v1.DeleteNotifierRequest
-	12, // 20: quorus.v1.NotifierService.ListNotifiers:input_type -> quorus.v1.ListNotifiersRequest
-	15, // 21: quorus.v1.NotifierService.TestNotifier:input_type -> quorus.v1.TestNotifierRequest
-	9,  // 22: quorus.v1.NotifierService.ApplyNotifier:output_type -> quorus.v1.ApplyNotifierResponse
-	11, // 23: quorus.v1.NotifierService.DeleteNotifier:output_type -> quorus.v1.DeleteNotifierResponse
-	13, // 24: quorus.v1.NotifierService.ListNotifiers:output_type -> quorus.v1.ListNotifiersResponse
-	16, // 25: quorus.v1.NotifierService.TestNotifier:output_type -> quorus.v1.TestNotifierResponse
-	22, // [22:26] is the sub-list for method output_type
-	18, // [18:22] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	21, // 11: quorus.v1.ApplyNotifierResponse.warnings:type_name -> quorus.v1.Problem
+	20, // 12: quorus.v1.DeleteNotifierRequest.principal:type_name -> quorus.v1.Principal
+	14, // 13: quorus.v1.ListNotifiersResponse.notifiers:type_name -> quorus.v1.NotifierStatus
+	2,  // 14: quorus.v1.NotifierStatus.notifier:type_name -> quorus.v1.Notifier
+	22, // 15: quorus.v1.NotifierStatus.changed_at:type_name -> google.protobuf.Timestamp
+	20, // 16: quorus.v1.NotifierStatus.changed_by:type_name -> quorus.v1.Principal
+	20, // 17: quorus.v1.TestNotifierRequest.principal:type_name -> quorus.v1.Principal
+	17, // 18: quorus.v1.TestNotifierResponse.receivers:type_name -> quorus.v1.TestedReceiver
+	8,  // 19: quorus.v1.NotifierService.ApplyNotifier:input_type -> quorus.v1.ApplyNotifierRequest
+	10, // 20: quorus.v1.NotifierService.DeleteNotifier:input_type -> quorus.v1.DeleteNotifierRequest
+	12, // 21: quorus.v1.NotifierService.ListNotifiers:input_type -> quorus.v1.ListNotifiersRequest
+	15, // 22: quorus.v1.NotifierService.TestNotifier:input_type -> quorus.v1.TestNotifierRequest
+	9,  // 23: quorus.v1.NotifierService.ApplyNotifier:output_type -> quorus.v1.ApplyNotifierResponse
+	11, // 24: quorus.v1.NotifierService.DeleteNotifier:output_type -> quorus.v1.DeleteNotifierResponse
+	13, // 25: quorus.v1.NotifierService.ListNotifiers:output_type -> quorus.v1.ListNotifiersResponse
+	16, // 26: quorus.v1.NotifierService.TestNotifier:output_type -> quorus.v1.TestNotifierResponse
+	23, // [23:27] is the sub-list for method output_type
+	19, // [19:23] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_notifier_proto_init() }

@@ -39,3 +39,21 @@ def test_a_hidden_value_is_no_result():
         for read in (handle.result, lambda: handle.state("a"), lambda: list(handle.follow("a"))):
             with pytest.raises(quorus.ApiError, match="may not see data"):
                 read()
+
+
+def test_the_tries_of_a_call_have_one_id_and_rising_numbers():
+    names = []
+
+    def apply(_, context):
+        names.append(dict(context.invocation_metadata())["quorus-try"].split("."))
+        if len(names) == 1:
+            context.abort(grpc.StatusCode.UNAVAILABLE, "the answer got lost")
+        return v1.ApplyWorkflowResponse().SerializeToString()
+
+    handlers = {"ApplyWorkflow": grpc.unary_unary_rpc_method_handler(apply)}
+    with mock_node(handlers) as address, quorus.Client([address]) as client:
+        client.apply("metadata: {name: a}")
+        client.apply("metadata: {name: a}")
+    ids, numbers = zip(*names, strict=True)
+    assert numbers == ("0", "1", "0")
+    assert ids[0] == ids[1] != ids[2]

@@ -154,6 +154,24 @@ async fn a_repeated_delete_that_finds_nothing_has_worked() {
 }
 
 #[tokio::test]
+async fn the_tries_of_a_call_have_one_id_and_rising_numbers() {
+    let seen: Seen<String> = Seen::default();
+    let recorder = seen.clone();
+    let node = FakeNode::start(Script::default().on_pause_workflow(move |_, metadata| {
+        let mut seen = recorder.lock().unwrap();
+        seen.push(metadata.get("quorus-try").unwrap().to_str().unwrap().to_owned());
+        if seen.len() == 1 { Err(Status::unavailable("the answer got lost")) } else { Ok(Default::default()) }
+    }));
+    let client = client(&[&node.endpoint]);
+    for _ in 0..2 {
+        client.pause_workflow(Default::default()).await.unwrap();
+    }
+    let seen = seen.lock().unwrap().clone();
+    let (ids, numbers): (Vec<_>, Vec<_>) = seen.iter().map(|name| name.split_once('.').unwrap()).unzip();
+    assert!(numbers == ["0", "1", "0"] && ids[0] == ids[1] && ids[1] != ids[2], "{seen:?}");
+}
+
+#[tokio::test]
 async fn defaults_and_trace_context_are_filled_in() {
     let seen: Seen<(v1::StartRunRequest, Option<String>)> = Seen::default();
     let recorder = seen.clone();

@@ -28,11 +28,13 @@ const SERVING = Buffer.of(8, 1);
 async function mockNode(t, cluster, answers = {}) {
   const server = new Server();
   const calls = [];
+  const tries = [];
   const serve = (path, handle) => {
     const handler = (call, answer) => {
       const metadata = new Metadata();
       metadata.set("quorus-cluster", cluster);
       call.sendMetadata(metadata);
+      tries.push(...call.metadata.get("quorus-try"));
       Promise.resolve(call.request)
         .then(handle)
         .then((bytes) => answer(null, bytes), answer);
@@ -47,7 +49,7 @@ async function mockNode(t, cluster, answers = {}) {
     });
   }
   const port = await bind(t, server);
-  return { address: `127.0.0.1:${port}`, port, calls };
+  return { address: `127.0.0.1:${port}`, port, calls, tries };
 }
 
 function bind(t, server) {
@@ -149,6 +151,9 @@ test("a call that may have taken effect is repeated only if it is idempotent", a
   await assert.rejects(client.call(pauseQueue, {}), { name: "UnavailableError", message: /1 try.*outcome unknown/ });
   await client.call(pauseQueue, {}, { idempotent: true });
   assert.equal(node.calls.length, 3);
+  const [once, first, second] = node.tries.map((name) => name.split("."));
+  assert.deepEqual([once[1], first[1], second], ["0", "0", [first[0], "1"]]);
+  assert.notEqual(once[0], first[0]);
 });
 
 test("a key is sent without encryption only to a loopback address", async (t) => {

@@ -85,14 +85,14 @@ pub fn reached(point: CrashPoint) {
 #[cfg(not(debug_assertions))]
 pub fn reached(_point: CrashPoint) {}
 
-/// Stops the replica of group 0 while the file in `QUORUS_STALL_SYSTEM` contains the id of this process. So the
+/// Stops the replica of group 0 while the file in `QUORUS_STALL_SYSTEM` has a line with the id of this process. So the
 /// node's view of group 0 gets out of date, while everything else continues.
 #[cfg(debug_assertions)]
 pub fn stalled() {
     use std::{sync::LazyLock, thread::sleep, time::Duration};
     static FILE: LazyLock<Option<std::ffi::OsString>> = LazyLock::new(|| std::env::var_os("QUORUS_STALL_SYSTEM"));
     let Some(file) = &*FILE else { return };
-    let wanted = || std::fs::read_to_string(file).is_ok_and(|pid| pid.trim() == std::process::id().to_string());
+    let wanted = || std::fs::read_to_string(file).is_ok_and(|pids| pids.lines().any(|pid| pid.trim() == std::process::id().to_string()));
     if wanted() {
         tokio::task::block_in_place(|| {
             while wanted() {

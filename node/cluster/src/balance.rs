@@ -58,6 +58,7 @@ impl Balancer {
                 loop {
                     sleep(LOOK_EVERY).await;
                     balancer.leave_unreadable().await;
+                    balancer.leave_if_outdated().await;
                     balancer.look().await;
                 }
             })
@@ -69,6 +70,15 @@ impl Balancer {
         let unreadable = self.led().into_iter().filter(|group| self.fitness.is_unreadable(group.id()));
         let moves = unreadable.filter_map(|group| takers(self.me, &group, &self.liveness, None).first().map(|node| (group, *node)));
         self.hand_over(moves.collect(), "the replica can't be read").await;
+    }
+
+    /// Transfers the leaderships of all shards while this node does not get the changes of group 0.
+    async fn leave_if_outdated(&self) {
+        if self.fitness.stays_outdated(self.system.revision()) {
+            let mut moves = self.better_leaders(|_, _| true);
+            moves.retain(|(group, _)| group.id() != SYSTEM_GROUP);
+            self.hand_over(moves, "this node lacks changes of group 0").await;
+        }
     }
 
     /// Transfers the leaderships that this node has to their preferred nodes, if these are ready.

@@ -6,7 +6,7 @@
 //! again. The same applies to a replica whose group stops again and again, until it has run for a
 //! while without stopping. A replica that stays in this state is damaged, and is replaced
 //! ([`crate::members`]). While the node's disk is almost full or slow, the node should lead
-//! no shard at all.
+//! no shard at all. The same holds while it does not get the changes of group 0.
 //!
 //! Nothing of this is stored: after a restart, a replica counts as readable until a read fails.
 //!
@@ -68,6 +68,8 @@ struct Inner {
     unreadable: BTreeMap<GroupId, Unreadable>,
     /// Since when groups have stopped again and again.
     failing: BTreeMap<GroupId, Instant>,
+    /// The revision of group 0 at which this node has stopped, although a shard needs a later one.
+    outdated_at: Option<u64>,
     disk: DiskCondition,
     /// See [`crate::upkeep`].
     data: DataCondition,
@@ -156,6 +158,18 @@ impl Fitness {
         self.inner.lock().unreadable.contains_key(&shard)
     }
 
+    /// Records that a shard needs changes of group 0 which this node does not get. It has stopped at this revision.
+    pub fn set_outdated(&self, revision: u64) {
+        self.inner.lock().outdated_at = Some(revision);
+    }
+
+    /// True if this node is still outdated, now that it has this revision.
+    pub(crate) fn stays_outdated(&self, revision: u64) -> bool {
+        let mut inner = self.inner.lock();
+        inner.outdated_at.take_if(|at| *at != revision);
+        inner.outdated_at.is_some()
+    }
+
     /// Records how well the disk works.
     pub fn set_disk(&self, disk: DiskCondition) {
         self.inner.lock().disk = disk;
@@ -193,7 +207,9 @@ impl Fitness {
         let failing = failing.map(|(shard, _)| (*shard, "its replica stops again and again".to_owned()));
         let unreadable =
             inner.unreadable.iter().map(|(shard, unreadable)| (*shard, format!("its replica can't be read: {}", unreadable.why)));
-        failing.chain(unreadable).collect()
+        let outdated = inner.groups.keys().filter(|group| inner.outdated_at.is_some() && **group != SYSTEM_GROUP);
+        let outdated = outdated.map(|shard| (*shard, "it lacks changes of group 0, and does not get them".to_owned()));
+        outdated.chain(failing).chain(unreadable).collect()
     }
 
     /// The groups whose replica on this node is damaged, and has to be replaced. A group is listed here later than in

@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	quorus "quorus.invalid/go"
@@ -211,6 +212,31 @@ func TestOlderNodesHiddenValuesAndReferences(t *testing.T) {
 	}
 	if ok(t, client.Run("large").Result(t.Context(), &output)); output != "whole" {
 		t.Errorf("got %q", output)
+	}
+}
+
+func TestTheTriesOfACallHaveOneIDAndRisingNumbers(t *testing.T) {
+	t.Parallel()
+	names := make(chan string, 3)
+	loseFirst := func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		names <- strings.Join(metadata.ValueFromIncomingContext(ctx, "quorus-try"), ",")
+		if len(names) == 1 {
+			return nil, status.Error(codes.Unavailable, "the answer got lost")
+		}
+		return next(ctx, request)
+	}
+	server, listener := grpc.NewServer(grpc.UnaryInterceptor(loseFirst)), listen(t)
+	quorusv1.RegisterWorkflowServiceServer(server, fakeNode{})
+	go server.Serve(listener)
+	defer server.Stop()
+	client := clientWith(t, func(c *quorus.Config) { c.Endpoints, c.Namespace = []string{listener.Addr().String()}, "default" })
+	for range 2 {
+		_, err := client.Apply(t.Context(), nil)
+		ok(t, err)
+	}
+	first, second, other := <-names, <-names, <-names
+	if id, found := strings.CutSuffix(first, ".0"); !found || second != id+".1" || other == first {
+		t.Errorf("got %q, %q and %q", first, second, other)
 	}
 }
 

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"path"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -44,7 +46,11 @@ func (n *Nodes) Call(ctx context.Context, method string, request, reply proto.Me
 	if err != nil {
 		return err
 	}
+	id, count := rand.Text(), 0
 	return n.repeat(ctx, limits, slices.Contains(starts, path.Base(method)), func(ctx context.Context, node *Node) error {
+		// With this, the cluster refuses a try that arrives after a later one.
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorus-try", fmt.Sprintf("%s.%d", id, count))
+		count++
 		return node.invoke(ctx, method, encoded, reply, options...)
 	})
 }

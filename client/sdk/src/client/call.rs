@@ -7,7 +7,7 @@
 use std::{future::Future, time::Duration};
 
 use prost::Message;
-use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
+use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA, TRY_METADATA};
 use quorus_rules::RunHash;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue, transport::Channel};
@@ -133,12 +133,15 @@ impl Client {
         let mut may_have_started = false;
         let mut has_token = false;
         let mut last = None;
+        // Calls about runs have request ids for this purpose.
+        let id = (about.run.is_none() && !about.starts).then(rand::random::<u128>);
         loop {
             let index = rotation.index();
             let node = &view.nodes[index];
+            let name = id.map(|id| format!("{id:x}.{tries}"));
             tries += 1;
             // Unboxed, it makes the future of each call so large that a function with many calls overflows its stack in a debug build.
-            let once = Box::pin(self.try_once(node, deadline, message.clone(), &op));
+            let once = Box::pin(self.try_once(node, deadline, name, message.clone(), &op));
             let tried = self.unless_silent(&view, index, about.waits, once).await;
             let (error, other) = match tried {
                 Ok(Ok(answer)) => {
@@ -206,11 +209,12 @@ impl Client {
     }
 
     /// Makes one try on one node. If the node does not answer in time, the result is the same error
-    /// as for a broken connection.
+    /// as for a broken connection. `name` is the value of [`TRY_METADATA`].
     async fn try_once<M, T, F>(
         &self,
         node: &Node,
         deadline: Instant,
+        name: Option<String>,
         message: M,
         op: &impl Fn(Channel, Request<M>) -> F,
     ) -> Result<Response<T>, ApiError>
@@ -219,6 +223,9 @@ impl Client {
     {
         let until = deadline.min(Instant::now() + self.inner.options.try_timeout);
         let mut request = self.request(message, node)?;
+        if let Some(name) = name.and_then(|name| name.parse().ok()) {
+            request.metadata_mut().insert(TRY_METADATA, name);
+        }
         request.set_timeout(until.saturating_duration_since(Instant::now()));
         match timeout_at(until, op(node.channel(), request)).await {
             Ok(Ok(response)) => {

@@ -1,6 +1,7 @@
 // Makes one call, with as many tries as it needs. If a try gets no answer, the next node is asked. If a node is busy and
 // names a delay, it is asked again after that. Any other answer is final.
 
+import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { create, type DescMessage, type DescMethod, type MessageInitShape } from "@bufbuild/protobuf";
 import { type MessageShape, toBinary } from "@bufbuild/protobuf";
@@ -44,9 +45,11 @@ export async function call<I extends DescMessage, O extends DescMessage>(
   }
   using tries = new Tries(nodes, limits, STARTS.has(method.name));
   await tries.begin();
-  for (;;) {
+  const id = randomUUID();
+  for (let count = 0; ; count++) {
     try {
-      return await tries.attempt((node, signal) => node.unary<O>(method, bytes, tries.timeForTry(), signal));
+      const name = `${id}.${count}`;
+      return await tries.attempt((node, signal) => node.unary<O>(method, bytes, tries.timeForTry(), signal, name));
     } catch (error) {
       await tries.failed(error);
     }

@@ -71,8 +71,11 @@ export class Endpoint {
     request: Uint8Array,
     timeoutMs: number,
     signal?: AbortSignal,
+    nameOfTry?: string,
   ): Promise<MessageShape<O>> {
     const metadata = this.#metadata(this.#key());
+    // With it, the cluster refuses a try that arrives after a later one.
+    if (nameOfTry) metadata.set("quorus-try", nameOfTry);
     const answer = await this.#request(pathOf(method), request, metadata, timeoutMs, signal);
     this.#shared.clusterId ??= answer.clusterId;
     if (answer.error) throw answer.error;

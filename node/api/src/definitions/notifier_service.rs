@@ -3,9 +3,12 @@
 use futures::StreamExt as _;
 use quorus_engine::{Formula, Principal};
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
-use quorus_node_request::wire::{errors, errors::reason, to_proto};
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;
-use quorus_node_service::system::change::{check_extension, require_format};
+use quorus_node_service::system::{
+    change::{check_extension, require_format},
+    policies,
+};
 use quorus_node_state::system::SystemCommand;
 use quorus_node_state::{formats::Format, system::notifier_entry};
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
@@ -43,8 +46,10 @@ impl Kind for v1::Notifier {
 #[quorus_macros::service]
 impl NotifierService for Api {
     async fn apply_notifier(&self, request: Request<v1::ApplyNotifierRequest>) -> Reply<v1::ApplyNotifierResponse> {
+        let request_context = RequestContext::of(&request);
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.notifier, request.principal)).await?;
-        Ok(Response::new(v1::ApplyNotifierResponse { changed, revision }))
+        let warnings = Box::pin(policies::confirm(&self.context, &request_context, revision)).await?.into_iter().collect();
+        Ok(Response::new(v1::ApplyNotifierResponse { changed, revision, warnings }))
     }
 
     async fn delete_notifier(&self, request: Request<v1::DeleteNotifierRequest>) -> Reply<v1::DeleteNotifierResponse> {

@@ -65,7 +65,7 @@ impl ScheduleService for Api {
                 Ok(from) => from,
                 Err(status) => return Some(Err(status)),
             };
-            let answer = match verdict(&key, propose_at(&self.context, &group, &command, from).await?) {
+            let answer = match verdict(&key, propose_at(&self.context, &request_context, &group, &command, from).await?) {
                 Ok(answer) => answer,
                 Err(status) => return Some(Err(status)),
             };
@@ -117,7 +117,7 @@ impl ScheduleService for Api {
         let command = change(&key, message.principal.clone(), Change::Delete(DeleteSchedule {}));
         let group = self.context.system_group()?;
         let here = || async {
-            let answer = self.ask_schedule(&group, &key, &command).await?;
+            let answer = self.ask_schedule(&request_context, &group, &key, &command).await?;
             Some(answer.map(|_| v1::DeleteScheduleResponse {}))
         };
         // A repeated deletion would find nothing to delete. So it is not repeated after an unknown
@@ -139,7 +139,7 @@ impl ScheduleService for Api {
         let command = change(&key, message.principal.clone(), Change::Pause(PauseSchedule { reason: message.reason.clone() }));
         let group = self.context.system_group()?;
         let here = || async {
-            let schedule = self.changed_schedule(&group, &key, &command).await?;
+            let schedule = self.changed_schedule(&request_context, &group, &key, &command).await?;
             Some(schedule.map(|schedule| v1::PauseScheduleResponse { schedule: Some(schedule) }))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -157,7 +157,7 @@ impl ScheduleService for Api {
         let command = change(&key, message.principal.clone(), Change::Resume(ResumeSchedule {}));
         let group = self.context.system_group()?;
         let here = || async {
-            let schedule = self.changed_schedule(&group, &key, &command).await?;
+            let schedule = self.changed_schedule(&request_context, &group, &key, &command).await?;
             Some(schedule.map(|schedule| v1::ResumeScheduleResponse { schedule: Some(schedule) }))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -187,7 +187,8 @@ impl ScheduleService for Api {
                 run_id: decide::manual_run_id(&key.name, &message.request_id),
                 overlap: policy.into(),
             };
-            let answer = self.ask_schedule(&group, &key, &change(&key, message.principal.clone(), Change::Fire(fire))).await?;
+            let answer =
+                self.ask_schedule(&request_context, &group, &key, &change(&key, message.principal.clone(), Change::Fire(fire))).await?;
             Some(answer.map(|answer| v1::TriggerScheduleResponse { firing: answer.firing.map(view_of_firing) }))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -229,7 +230,7 @@ impl ScheduleService for Api {
         let command = change(&key, message.principal.clone(), Change::Backfill(backfill));
         let group = self.context.system_group()?;
         let here = || async {
-            let changed = self.ask_schedule(&group, &key, &command).await?;
+            let changed = self.ask_schedule(&request_context, &group, &key, &command).await?;
             Some(changed.map(|_| answer.clone()))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -302,6 +303,7 @@ impl Api {
     /// firings.
     async fn ask_schedule(
         &self,
+        request_context: &RequestContext,
         group: &quorus_raft::Group,
         key: &ScheduleKey,
         command: &SystemCommand,
@@ -310,17 +312,18 @@ impl Api {
         if self.context.clock_bound.is_outside() {
             return None;
         }
-        Some(verdict(key, propose(&self.context, group, command).await?))
+        Some(verdict(key, propose(&self.context, request_context, group, command).await?))
     }
 
     /// Proposes a change of a schedule, and returns the schedule after it.
     async fn changed_schedule(
         &self,
+        request_context: &RequestContext,
         group: &quorus_raft::Group,
         key: &ScheduleKey,
         command: &SystemCommand,
     ) -> Option<Result<v1::ScheduleState, Status>> {
-        Some(match self.ask_schedule(group, key, command).await? {
+        Some(match self.ask_schedule(request_context, group, key, command).await? {
             Ok(answer) => self.shown_schedule(key, &answer.state.unwrap_or_default(), NEXT_DEFAULT, limits::RECENT).await,
             Err(status) => Err(status),
         })

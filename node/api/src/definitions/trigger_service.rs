@@ -74,7 +74,7 @@ impl TriggerService for Api {
         }
         let group = self.context.system_group()?;
         let here = || async {
-            let answer = self.ask_trigger(&group, &namespace, &name, &command).await?;
+            let answer = self.ask_trigger(&request_context, &group, &namespace, &name, &command).await?;
             let mut warnings = warnings.clone();
             if let Some(state) = answer.as_ref().ok().and_then(|answer| answer.state.as_ref()).filter(|_| follows_runs) {
                 warnings.extend(policies::confirm(&self.context, &request_context, state.revision).await.unwrap_or_default());
@@ -121,7 +121,9 @@ impl TriggerService for Api {
         let (namespace, name) = (&message.namespace, &message.name);
         let command = change(namespace, name, message.principal.clone(), Change::Delete(DeleteTrigger {}));
         let group = self.context.system_group()?;
-        let here = || async { Some(self.ask_trigger(&group, namespace, name, &command).await?.map(|_| v1::DeleteTriggerResponse {})) };
+        let here = || async {
+            Some(self.ask_trigger(&request_context, &group, namespace, name, &command).await?.map(|_| v1::DeleteTriggerResponse {}))
+        };
         // A repeated deletion would find nothing to delete. So it is not repeated after an unknown
         // outcome, and the caller gets that error.
         LeaderCall::new(&self.context, &request_context, &message)
@@ -142,7 +144,7 @@ impl TriggerService for Api {
         let command = change(namespace, name, message.principal.clone(), pause);
         let group = self.context.system_group()?;
         let here = || async {
-            let trigger = self.changed_trigger(&group, namespace, name, &command).await?;
+            let trigger = self.changed_trigger(&request_context, &group, namespace, name, &command).await?;
             Some(trigger.map(|trigger| v1::PauseTriggerResponse { trigger: Some(trigger) }))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -160,7 +162,7 @@ impl TriggerService for Api {
         let command = change(namespace, name, message.principal.clone(), Change::Resume(ResumeTrigger {}));
         let group = self.context.system_group()?;
         let here = || async {
-            let trigger = self.changed_trigger(&group, namespace, name, &command).await?;
+            let trigger = self.changed_trigger(&request_context, &group, namespace, name, &command).await?;
             Some(trigger.map(|trigger| v1::ResumeTriggerResponse { trigger: Some(trigger) }))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -248,12 +250,13 @@ impl Api {
     /// Proposes a change of a trigger. Fails if the trigger does not exist.
     async fn ask_trigger(
         &self,
+        request_context: &RequestContext,
         group: &Group,
         namespace: &str,
         name: &str,
         command: &SystemCommand,
     ) -> Option<Result<TriggerChanged, Status>> {
-        Some(match propose(&self.context, group, command).await? {
+        Some(match propose(&self.context, request_context, group, command).await? {
             Ok(SystemAnswer::Trigger(changed)) if changed.existed || changed.state.is_some() => Ok(*changed),
             Ok(SystemAnswer::Trigger(_)) => Err(not_found(namespace, name)),
             Ok(_) => Err(errors::outcome_unknown()),
@@ -263,12 +266,13 @@ impl Api {
 
     async fn changed_trigger(
         &self,
+        request_context: &RequestContext,
         group: &Group,
         namespace: &str,
         name: &str,
         command: &SystemCommand,
     ) -> Option<Result<v1::TriggerState, Status>> {
-        let answer = self.ask_trigger(group, namespace, name, command).await?;
+        let answer = self.ask_trigger(request_context, group, namespace, name, command).await?;
         Some(answer.and_then(|answer| self.view_trigger(namespace, name, &answer.state.unwrap_or_default())))
     }
 

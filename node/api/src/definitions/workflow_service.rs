@@ -114,7 +114,7 @@ impl WorkflowService for Api {
         if message.dry_run {
             return self.would_apply(&group, checked, from_proto::principal(message.principal)).await.map(answer);
         }
-        let here = || self.apply_workflow_here(&group, &checked, &message);
+        let here = || self.apply_workflow_here(&request_context, &group, &checked, &message);
         LeaderCall::new(&self.context, &request_context, &message)
             .with_permit()
             .of_group(&group, here, |channel, request| async move { client(channel).apply_workflow(request).await })
@@ -198,7 +198,7 @@ impl WorkflowService for Api {
         };
         let warnings =
             if request_context.forwarded { Vec::new() } else { in_use::check(&self.context, &request_context, &deleted).await? };
-        let here = || self.delete_workflow_here(&group, &message);
+        let here = || self.delete_workflow_here(&request_context, &group, &message);
         // A repeated deletion would find nothing to delete. So it is not repeated after an unknown
         // outcome, and the caller gets that error.
         LeaderCall::new(&self.context, &request_context, &message)
@@ -267,6 +267,7 @@ impl WorkflowService for Api {
 impl Api {
     async fn apply_workflow_here(
         &self,
+        request_context: &RequestContext,
         group: &Group,
         checked: &Checked,
         message: &v1::ApplyWorkflowRequest,
@@ -289,7 +290,7 @@ impl Api {
             Err(denial) => return Some(Err(denial)),
         };
         let command = checked.command(principal);
-        let answer = match change::propose(&self.context, group, &command).await? {
+        let answer = match change::propose(&self.context, request_context, group, &command).await? {
             Ok(SystemAnswer::WorkflowApplied(applied)) => applied,
             Ok(_) => return Some(Err(errors::outcome_unknown())),
             Err(status) => return Some(Err(status)),
@@ -340,12 +341,13 @@ impl Api {
 
     async fn delete_workflow_here(
         &self,
+        request_context: &RequestContext,
         group: &Group,
         message: &v1::DeleteWorkflowRequest,
     ) -> Option<Result<v1::DeleteWorkflowResponse, Status>> {
         let principal = from_proto::principal(message.principal.clone());
         let command = SystemCommand::DeleteWorkflow { namespace: message.namespace.clone(), name: message.name.clone(), principal };
-        Some(match change::propose(&self.context, group, &command).await? {
+        Some(match change::propose(&self.context, request_context, group, &command).await? {
             Ok(SystemAnswer::WorkflowDeleted { existed: true, revision }) => {
                 Ok(v1::DeleteWorkflowResponse { revision, warnings: Vec::new() })
             }

@@ -68,15 +68,15 @@ impl Pauses {
     /// Waits until this leader knows all that group 0 had decided before its election. A node that was away would otherwise give
     /// tasks out beyond a new limit, and end runs without a notice for a new trigger or notifier.
     ///
-    /// Shards must also work while group 0 has no leader. Then it is enough that no node which answers knows more. The wait
-    /// also ends before it endangers leases.
-    pub(crate) async fn catch_up(&self, context: &LeaderContext) {
-        let is_outdated = || context.liveness.highest_revision() > self.system.revision();
-        let until = tokio::time::Instant::now() + context.dispatcher.times().reconnect();
+    /// Shards must also work while group 0 has no leader. Then it is enough to know `needed`, which earlier leaders have
+    /// confirmed, and all that the nodes which answer know. A node that does not catch up has the balancer hand its shards over.
+    pub(crate) async fn catch_up(&self, context: &LeaderContext, needed: u64) {
+        let is_outdated = || context.liveness.highest_revision().max(needed) > self.system.revision();
+        let mut before = None;
         while tokio::time::timeout(ANSWERS_WITHIN, self.done.cancelled()).await.is_err() && is_outdated() {
-            if tokio::time::Instant::now() >= until {
-                tracing::warn!("this node gets no changes of group 0, and leads with the definitions that it knows");
-                break;
+            let revision = self.system.revision();
+            if before.replace(revision) == Some(revision) {
+                context.fitness.set_outdated(revision);
             }
         }
         while !context.dispatcher.has_flow(&self.system.flow()) {

@@ -264,8 +264,8 @@ impl ShardState {
             return Err(quorus_raft::ProposeError::NotLeader { leader: None }.into());
         }
 
-        self.led_group.pauses.catch_up(&self.context).await;
         let store = ShardStore::new(self.context.disk.clone(), shard);
+        self.led_group.pauses.catch_up(&self.context, store.needed_revision()?).await;
         // The node must know the shard's highest backup mark before this leader answers any request.
         self.context.system.marks().learn(store.mark()?);
         let (waiting, leases) = outstanding(shard, &self.context, &store, self.context.fitness.is_kept(group.id())).await?;

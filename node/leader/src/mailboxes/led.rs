@@ -100,6 +100,12 @@ impl LedShard {
         Ok(RecordAnswer::decode(&proposed.answer))
     }
 
+    /// Makes all later leaders of the group wait for this revision of group 0. Returns false if that may have failed.
+    pub async fn require_revision(&self, needed_revision: u64) -> bool {
+        self.format() < quorus_node_state::formats::Format::V6
+            || self.propose(log::Record { needed_revision, ..log::Record::default() }).await.is_ok()
+    }
+
     /// Asks a quorum whether this leadership still stands. Only if it returns true may a caller
     /// rely on the state of the run actors and of the dispatcher.
     pub async fn confirmed(&self) -> bool {

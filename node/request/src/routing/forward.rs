@@ -214,6 +214,7 @@ impl<'a> Tries<'a> {
             return Err(status);
         }
         self.hold_permit()?;
+        self.request_context.tries.advance();
         tokio::time::timeout(ASK_AGAIN, self.route.changed(&mut self.leadership)).await.ok();
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! Invariant: protobuf types are converted to engine types in [`from_proto`], and engine types to
 //! protobuf types in [`to_proto`] and [`history_event`].
 
+mod call_tries;
 mod details;
 pub mod errors;
 pub mod from_proto;
@@ -20,6 +21,7 @@ pub(crate) mod step_count;
 pub mod to_proto;
 pub mod value_location;
 
+pub use call_tries::CallTries;
 pub use limits::{CAPACITY_MAX, LINK_BYTES_MAX, MESSAGE_BYTES_MAX, TASK_BYTES_MAX};
 pub use request_context::{CALLER_METADATA, RequestContext, given_reason, is_sent_on};
 pub use same_name::SameName;

@@ -1,7 +1,11 @@
 //! What nodes know of a request beside its message: origin, deadline and metadata. All of it goes
 //! along when a node sends the request to another one.
 
-use std::{ops::Range, sync::OnceLock, time::Duration};
+use std::{
+    ops::Range,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use quorus_proto::{LEADER_METADATA, LEADER_SHARDS_METADATA, MAX_MESSAGE_METADATA, REASON_CHARS_MAX, REASON_METADATA};
 use tokio::time::Instant;
@@ -11,7 +15,7 @@ use tonic::{
     metadata::{AsciiMetadataValue, MetadataMap, MetadataValue},
 };
 
-use super::SizeLimit;
+use super::{CallTries, SizeLimit};
 
 /// Metadata key of a request that another node forwarded, because it takes this node for the
 /// leader.
@@ -38,6 +42,8 @@ pub struct RequestContext {
     pub relayed: bool,
     /// When this node answers at the latest: slightly before the caller gives up.
     pub deadline: Instant,
+    /// The numbers of the tries that this node makes.
+    pub tries: Arc<CallTries>,
     metadata: MetadataMap,
     /// The address of the node that led the shard of the request's run, once that is known, and the shards of its group.
     leader: OnceLock<(AsciiMetadataValue, Option<AsciiMetadataValue>)>,
@@ -52,6 +58,7 @@ impl RequestContext {
             forwarded: metadata.contains_key(FORWARDED),
             relayed: metadata.contains_key(RELAYED),
             deadline: deadline(timeout.unwrap_or(DEADLINE_DEFAULT)),
+            tries: Arc::new(CallTries::of(metadata)),
             metadata: metadata.clone(),
             leader: OnceLock::new(),
         }
@@ -59,7 +66,7 @@ impl RequestContext {
 
     /// The context of a request that this node makes itself, and that has this much time.
     pub fn within(timeout: Duration) -> Self {
-        Self { forwarded: false, relayed: false, deadline: deadline(timeout), metadata: MetadataMap::new(), leader: OnceLock::new() }
+        Self { deadline: deadline(timeout), ..Self::of(&Request::new(())) }
     }
 
     /// Records the address of the node that led the shard of the request's run. `shards` are those of the run's group,

@@ -106,7 +106,10 @@ impl<'a, M: Clone + Send + Sync> LeaderCall<'a, M> {
         let Self { context, request_context, message, has_permit, is_idempotent, only_reads: _ } = self;
         let route = if has_permit { context.route_with_permit(group) } else { context.route(group) };
         let there = |channel| async {
-            let request = request_context.forward(message.clone());
+            let mut request = request_context.forward(message.clone());
+            if group.id() == quorus_node_state::system::SYSTEM_GROUP {
+                request_context.tries.hand_on(request.metadata_mut());
+            }
             let answer = context.system.marks().exchange(request, |request| there(channel, request)).await?;
             Ok(answer.into_inner())
         };

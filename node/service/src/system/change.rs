@@ -11,7 +11,7 @@ use quorus_node_request::{
 use quorus_node_state::{
     codec,
     formats::Format,
-    system::{FlowAnswer, FlowCommand, SystemAnswer, SystemCommand, origin_of_task, propose_here},
+    system::{FlowAnswer, FlowCommand, Source, SystemAnswer, SystemCommand, propose_here},
 };
 use quorus_proto::{log::ChangeResource, v1};
 use quorus_raft::Group;
@@ -20,20 +20,25 @@ use tonic::Status;
 use crate::ServiceContext;
 
 /// Proposes a command to group 0. `None` if this node does not lead it.
-pub async fn propose(context: &ServiceContext, group: &Group, command: &SystemCommand) -> Option<Result<SystemAnswer, Status>> {
-    propose_at(context, group, command, context.clock.now()).await
+pub async fn propose(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    group: &Group,
+    command: &SystemCommand,
+) -> Option<Result<SystemAnswer, Status>> {
+    propose_at(context, request_context, group, command, context.clock.now()).await
 }
 
 /// Proposes a command to group 0 with a given time in place of the current one. `None` if this node
 /// does not lead it.
 pub async fn propose_at(
     context: &ServiceContext,
+    request_context: &RequestContext,
     group: &Group,
     command: &SystemCommand,
     time: Timestamp,
 ) -> Option<Result<SystemAnswer, Status>> {
-    let origin = origin_of_task(context.node_id);
-    propose_here(group, command.encode_from(origin.as_ref(), time, context.system.format())).await
+    propose_here(group, command.encode_from(Source::of(request_context, context.node_id), time, context.system.format())).await
 }
 
 /// The result of a change of pauses or limits.

@@ -73,7 +73,7 @@ pub async fn resume_workflow(
 }
 
 /// Answers once the leader of the shard has applied the changes of group 0 up to `revision`, and a
-/// quorum has then confirmed that it still leads.
+/// quorum has then confirmed that it still leads. The shard stores the revision for its later leaders.
 pub async fn learn_revision(
     context: &ServiceContext,
     request_context: &RequestContext,
@@ -84,7 +84,7 @@ pub async fn learn_revision(
     let here = || async {
         let led = context.led.get(shard)?;
         context.system.subscribe().wait_for(|view| view.revision >= revision).await.ok()?;
-        led.confirmed().await.then(|| Ok(peer::LearnRevisionResponse {}))
+        (led.require_revision(revision).await && led.confirmed().await).then(|| Ok(peer::LearnRevisionResponse {}))
     };
     LeaderCall::new(context, request_context, &message)
         .with_permit()

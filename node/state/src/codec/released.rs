@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(unknown_to_format_1("quorus.log.v1.Cluster", &cluster(0)), None);
         assert_eq!(unknown_to_format_1("quorus.log.v1.Cluster", &cluster(2)).unwrap(), "field 7 of quorus.log.v1.Cluster");
         let command = log::system_record::Command::ActivateFormat(log::ActivateFormat { format: 2 });
-        let record = log::SystemRecord { time_ms: 1, command: Some(command), origin: None }.encode_to_vec().into();
+        let record = log::SystemRecord { time_ms: 1, command: Some(command), ..Default::default() }.encode_to_vec().into();
         assert_eq!(unknown_to_format_1("quorus.log.v1.SystemRecord", &record).unwrap(), "field 12 of quorus.log.v1.SystemRecord");
         // A record with an event of the unknown kind 99.
         let events = vec![Bytes::from_static(&[0x9a, 0x06, 0x00])];

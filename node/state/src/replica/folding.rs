@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     archive::Mark,
-    store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark, stored_bytes::Sums},
+    store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark, revision, stored_bytes::Sums},
 };
 
 /// Folds the records of a group. Between apply calls it only has caches, which equal the disk. It must be dropped after an
@@ -29,6 +29,8 @@ pub(super) struct Folding {
     runs: RunCache,
     /// The highest backup mark that the state includes.
     mark: Mark,
+    /// The revision of group 0 that leaders must know.
+    needed_revision: Index,
     /// One answer for each record of this apply call. Those of its parts are set when they are folded.
     answers: Vec<RecordAnswer>,
 }
@@ -93,7 +95,8 @@ impl Folding {
             parts: Vec::new(),
         };
         let shards: Vec<Shard> = stored_shards(&*disk.view(), group)?.map(shard).collect();
-        Ok(Self { runs: RunCache::of_shards(shards.len()), shards, mark: mark::get(&**disk, group)?, answers: Vec::new() })
+        let (mark, needed_revision) = (mark::get(&**disk, group)?, revision::get(&**disk, group)?);
+        Ok(Self { runs: RunCache::of_shards(shards.len()), shards, mark, needed_revision, answers: Vec::new() })
     }
 
     /// Takes the next record of the log.
@@ -102,6 +105,11 @@ impl Folding {
             self.mark = record.mark;
             // Each shard has the row, because it may become the first one of a group.
             self.shards.iter().for_each(|shard| batch.put(Table::State, mark::key(shard.store.group()), mark::encode(record.mark)));
+        }
+        if record.needed_revision > self.needed_revision {
+            self.needed_revision = record.needed_revision;
+            let revision = revision::encode(record.needed_revision);
+            self.shards.iter().for_each(|shard| batch.put(Table::State, revision::key(shard.store.group()), revision.clone()));
         }
         let log::Record { term, shard_offset, remembers_purges: remember, counts_bytes, .. } = record;
         if let Some(epoch) = record.open_epoch {

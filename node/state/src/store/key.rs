@@ -75,7 +75,7 @@ pub enum Family {
     Workflow = b'L',
     /// Group 0: versions of workflows.
     WorkflowVersion = b'W',
-    /// Group 0: index of the last applied log entry.
+    /// Group 0: index of the last applied log entry. Shards: such an index that their leaders must know, since format 6.
     Revision = b'V',
     /// Group 0: schedules.
     Schedule = b'K',
@@ -131,6 +131,8 @@ pub enum Family {
     SearchCoverage = b'3',
     /// The search for unused definitions. Since format 6.
     DefinitionSweep = b'4',
+    /// Group 0: the latest tries of repeated calls. Since format 6.
+    Tries = b'5',
 }
 
 /// Writes a key part by part.

@@ -23,6 +23,7 @@
 //! | `definition` | `D` digest and `4` | definition, and the search for unused ones | first use, and an erasure |
 //! | `meter` | `U` until, owner, unit | total | usage of a budget that runs share |
 //! | `mark` | `M` | the highest mark | a record with a higher mark |
+//! | `revision` | `V` | a revision of group 0 that leaders must know | a record with a higher one |
 //! | `notice` | `n` uid, sequence, number | a message to a receiver of a notifier | a decision that a notifier reports; deleted when the message was sent |
 //!
 //! Invariants: keys begin with the group, so that a snapshot is the range of one prefix. Only
@@ -34,6 +35,7 @@
 
 mod error;
 pub mod index;
+mod numbers;
 mod shard;
 
 pub mod definition;
@@ -44,7 +46,6 @@ pub mod history;
 pub(crate) mod id;
 pub mod info;
 pub mod key;
-pub mod mark;
 pub(crate) mod meter;
 pub(crate) mod neighbours;
 pub(crate) mod notice;
@@ -57,6 +58,9 @@ pub(crate) mod signal;
 pub mod step;
 pub(crate) mod stored_bytes;
 pub mod testing;
+
+pub use numbers::mark;
+pub(crate) use numbers::revision;
 
 pub use epoch::Epoch;
 pub use error::StoreError;

@@ -94,6 +94,14 @@ impl ShardStore {
         mark::get(self.disk(), self.group)
     }
 
+    /// Returns the revision of group 0 that a leader must know, because an earlier one has confirmed it; 0 if there is none.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn needed_revision(&self) -> Result<u64, StoreError> {
+        super::revision::get(self.disk(), self.group)
+    }
+
     /// Returns the uid of the newest run with this run id.
     ///
     /// # Errors

@@ -253,7 +253,7 @@ pub(super) fn has_changed(answer: &SystemAnswer) -> bool {
         SystemAnswer::Access(changed) => changed.changed,
         SystemAnswer::Objective(changed) => changed.changed,
         SystemAnswer::Resource(changed) => changed.changed,
-        SystemAnswer::Flow(FlowAnswer::Slot(_)) => false,
+        SystemAnswer::Flow(FlowAnswer::Slot(_)) | SystemAnswer::LateTry => false,
         SystemAnswer::Committed { answers, .. } => answers.iter().flatten().any(has_changed),
     }
 }

@@ -18,6 +18,7 @@
 //! | `workflow` | `[0]'W'[namespace 0][name 0][version u64]` | `log.StoredWorkflowVersion`, until deleted |
 //! | flow control | see [`flow`] | |
 //! | `revision` | `[0]'V'` | index of the last applied command, u64 |
+//! | `tries` | `[0]'5'` | `log.StoredTries`, once a call was repeated |
 //! | `schedule` | `[0]'K'[namespace 0][name]` | `log.StoredSchedule` |
 //! | `firing` | `[0]'Y'[namespace 0][name 0][number u64]` | `log.Firing`, the latest of each schedule |
 //! | `trigger` | `[0]'J'[namespace 0][name]` | `log.StoredTrigger` |
@@ -50,7 +51,6 @@ mod policy;
 mod port;
 mod replica;
 mod resource;
-mod revision;
 mod schedule;
 mod secret;
 mod store;
@@ -81,7 +81,7 @@ pub use cluster::{
     replicas_wanted,
     spread::{Crowding, crowding},
 };
-pub use command::{AddressVerdict, SystemAnswer, SystemCommand, WorkflowApplied};
+pub use command::{AddressVerdict, Source, SystemAnswer, SystemCommand, WorkflowApplied};
 pub use commit::Commit;
 pub use draft::{DefinitionKey, Draft, StoredDefinition};
 pub use flow::{
@@ -103,4 +103,4 @@ pub use trust::{Certified, RootInfo, TokenInfo, TrustChange, TrustInfo};
 pub use workflow::{VersionPage, WorkflowPage, WorkflowVersion};
 
 pub use crate::store::SYSTEM_GROUP;
-use crate::store::overlay;
+use crate::store::{overlay, revision};

@@ -13,7 +13,7 @@ use quorus_node_request::{
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
 };
 use quorus_proto::{
-    log::Origin,
+    TRY_METADATA,
     peer::{
         ProposeRequest, ProposeResponse,
         system_service_client::SystemServiceClient,
@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
+use super::{ClusterInfo, MembersChange, SYSTEM_GROUP, Source, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
 use crate::formats::Format;
 
 /// Pause between two checks whether the cluster has the right address and labels of this node. Labels can be
@@ -133,23 +133,24 @@ impl SystemPort {
     /// # Errors
     /// NO_LEADER or OUTCOME_UNKNOWN. The caller may retry.
     pub async fn propose(&self, command: &SystemCommand) -> Result<SystemAnswer, Status> {
-        self.propose_for(&RequestContext::of(&Request::new(())), command).await
+        let source = || Source { origin: origin_of_task(self.inner.node_id), call_try: None };
+        self.propose_from(&source, &RequestContext::of(&Request::new(())), command).await
     }
 
     /// Applies a command. Retries until the deadline of a request.
     pub async fn propose_for(&self, request_context: &RequestContext, command: &SystemCommand) -> Result<SystemAnswer, Status> {
-        self.propose_from(origin_of_task(self.inner.node_id), request_context, command).await
+        self.propose_from(&|| Source::of(request_context, self.inner.node_id), request_context, command).await
     }
 
     async fn propose_from(
         &self,
-        origin: Option<Origin>,
+        source: &(dyn Fn() -> Source + Sync),
         request_context: &RequestContext,
         command: &SystemCommand,
     ) -> Result<SystemAnswer, Status> {
         let Inner { node_id, host, peers, clock, system } = &*self.inner;
         let group = host.group(SYSTEM_GROUP).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
-        let record = || command.encode_from(origin.as_ref(), clock.now(), system.format());
+        let record = || command.encode_from(source(), clock.now(), system.format());
         let here = || propose_here(&group, record());
         let there = |channel| async {
             let mut client =
@@ -163,6 +164,13 @@ impl SystemPort {
     }
 }
 
+impl Source {
+    /// The current try of the request that this task handles on this node.
+    pub fn of(request_context: &RequestContext, node: NodeId) -> Self {
+        Self { origin: origin_of_task(node), call_try: Some(request_context.tries.current()) }
+    }
+}
+
 /// Proposes an encoded command to group 0. `None` if this node does not lead it.
 pub async fn propose_here(group: &Group, record: Bytes) -> Option<Result<SystemAnswer, Status>> {
     let leadership = *group.leadership().borrow();
@@ -170,7 +178,10 @@ pub async fn propose_here(group: &Group, record: Bytes) -> Option<Result<SystemA
         return None;
     }
     Some(match group.propose(leadership.term, record).await {
-        Ok(proposed) => SystemAnswer::decode(proposed.answer).map_err(|error| errors::internal(&error)),
+        Ok(proposed) => match SystemAnswer::decode(proposed.answer) {
+            Ok(SystemAnswer::LateTry) => Err(errors::invalid_field(TRY_METADATA, "a later try of this call was carried out already")),
+            answer => answer.map_err(|error| errors::internal(&error)),
+        },
         Err(ProposeError::NotLeader { .. }) => return None,
         Err(_) => Err(errors::outcome_unknown()),
     })
@@ -180,9 +191,9 @@ pub async fn propose_here(group: &Group, record: Bytes) -> Option<Result<SystemA
 impl SystemService for SystemPort {
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let request_context = RequestContext::of(&request);
-        let (_, origin, command) = SystemCommand::decode_with_origin(request.into_inner().record)
+        let (_, source, command) = SystemCommand::decode_with_source(request.into_inner().record)
             .map_err(|error| errors::invalid(vec![("record".into(), error.to_string())]))?;
-        let answer = self.propose_from(origin, &request_context, &command).await?;
+        let answer = self.propose_from(&|| source.clone(), &request_context, &command).await?;
         Ok(Response::new(ProposeResponse { answer: answer.encode() }))
     }
 }

@@ -15,6 +15,7 @@ use super::{
     audit::Change,
     backup, cluster,
     cluster::{encoding, members::Changed},
+    command::tries,
     commit, flow, objectives,
     overlay::{Gaps, Overlay},
     replicas_wanted, resource, revision, schedule, secret, trigger, workflow,
@@ -72,18 +73,22 @@ impl StateMachine for SystemReplica {
         let mut answers = Vec::with_capacity(entries.len());
         let mut format = self.store.format();
         for entry in entries {
-            let (time, origin, command) = SystemCommand::decode_with_origin(entry.record.clone()).map_err(|error| {
+            let (time, source, command) = SystemCommand::decode_with_source(entry.record.clone()).map_err(|error| {
                 self.store.note_newer_format(&error);
                 ApplyError::with_source(format!("group 0: record {} can't be applied", entry.index), error)
             })?;
             let at = AppliedAt { index: entry.index, time, format };
-            let answer = carry_out(&self.store, &mut overlay, at, origin.as_ref(), command, &mut pending)?;
+            let answer = if source.call_try.map_or(Ok(true), |tried| tries::admit(&mut overlay, tried))? {
+                carry_out(&self.store, &mut overlay, at, source.origin.as_ref(), command, &mut pending)?
+            } else {
+                SystemAnswer::LateTry
+            };
             format = pending.cluster.as_ref().map_or(format, |cluster| cluster.format);
             answers.push(answer.encode());
             pending.revision = entry.index;
         }
         if !entries.is_empty() {
-            overlay.put(revision::key(), revision::encode(pending.revision));
+            overlay.put(revision::key(super::SYSTEM_GROUP), revision::encode(pending.revision));
         }
         overlay.write(batch);
         self.store.workflow_cache().before_change();

@@ -592,5 +592,5 @@ impl SystemStore {
 }
 
 fn read_view(disk: &dyn Disk) -> Result<SystemView, StoreError> {
-    Ok(SystemView { cluster: cluster::get(disk)?.map(Arc::new), revision: revision::get(disk)? })
+    Ok(SystemView { cluster: cluster::get(disk)?.map(Arc::new), revision: revision::get(disk, SYSTEM_GROUP)? })
 }

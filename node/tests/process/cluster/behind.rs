@@ -97,3 +97,81 @@ async fn a_change_of_a_schedule_does_not_guess_whether_its_run_has_ended() {
     cluster.restart(holder);
     eventually("a change is made", || async { change().await.ok() }).await;
 }
+
+/// Three nodes that each lead shards. Group 0 stalls on those whose process ids are in the returned file.
+async fn stallable() -> (Cluster, tempfile::NamedTempFile) {
+    let stall = tempfile::NamedTempFile::new().unwrap();
+    let settings = [("QUORUS_SHARDS", "6"), ("QUORUS_GROUPS", "6"), ("QUORUS_STALL_SYSTEM", stall.path().to_str().unwrap())];
+    let cluster = Cluster::start_with(3, &settings).await;
+    for node in 1..=3 {
+        let client = cluster.client_of(node);
+        start(&client, "waits", &format!("at{node}"), apply(&client, &waiting_workflow()).await).await;
+        eventually("each node leads", || async { led_by(&client, node).await.first().copied() }).await;
+    }
+    (cluster, stall)
+}
+
+async fn led_by(client: &Client, node: u64) -> Vec<u32> {
+    let shards = client.cluster_status().await.unwrap().shards;
+    shards.iter().filter(|status| status.shard > 0 && status.leader_node == node).map(|status| status.shard).collect()
+}
+
+async fn apply_notifier(client: &Client) -> v1::ApplyNotifierResponse {
+    let text = document("Notifier", "pager", "on: [failed], to: [{http: {url: 'https://pager.invalid/'}}]");
+    let notifier = quorus_language::read_resources(&text, "pager")[0].decode().ok();
+    client.apply_notifier(v1::ApplyNotifierRequest { notifier, ..Default::default() }).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_waits_for_a_confirmed_change_that_no_living_node_has_applied() {
+    let (mut cluster, stall) = stallable().await;
+    let keeper = cluster.leader_of(0).await;
+    let others = [keeper % 3 + 1, (keeper + 1) % 3 + 1];
+    std::fs::write(&stall, others.map(|node| cluster.pid(node).to_string()).join("\n")).unwrap();
+    let applied = apply_notifier(&cluster.client_of(keeper)).await;
+    assert_eq!(applied.warnings[0].code, "unconfirmed-shards");
+
+    cluster.kill(keeper);
+    let says_so = |node: &u64| cluster.log(*node).contains("it lacks changes of group 0");
+    eventually("both nodes refuse to lead", || async { others.iter().all(says_so).then_some(()) }).await;
+
+    std::fs::write(&stall, "").unwrap();
+    let client = cluster.client_of(others[0]);
+    eventually("all shards are led", || async { apply_notifier(&client).await.warnings.is_empty().then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_try_that_arrives_after_a_later_one_undoes_nothing() {
+    use v1::{queue_service_client::QueueServiceClient, workflow_service_client::WorkflowServiceClient};
+    fn named<T>(name: &str, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert(quorus_proto::TRY_METADATA, name.parse().unwrap());
+        request
+    }
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client();
+    // Tries go through the leader of group 0, and through other nodes.
+    for node in 1..=3 {
+        let channel = tonic::transport::Endpoint::new(cluster.endpoint_of(node)).unwrap().connect_lazy();
+        let other = tonic::transport::Endpoint::new(cluster.endpoint_of(node % 3 + 1)).unwrap().connect_lazy();
+
+        let queue = format!("q{node}");
+        let resume =
+            |number: u32| named(&format!("resume{node}.{number}"), v1::ResumeQueueRequest { queue: queue.clone(), principal: None });
+        let pause = || client.pause_queue(v1::PauseQueueRequest { queue: queue.clone(), ..Default::default() });
+        QueueServiceClient::new(other.clone()).resume_queue(resume(1)).await.unwrap();
+        assert!(pause().await.unwrap().changed);
+        let error = QueueServiceClient::new(channel.clone()).resume_queue(resume(0)).await.unwrap_err();
+        assert!(error.message().contains("a later try"), "{error}");
+        assert!(!pause().await.unwrap().changed, "the queue stays paused");
+
+        let source = v1::Source { text: waiting_workflow(), name: "old.yaml".into() };
+        let old =
+            v1::ApplyWorkflowRequest { definition: Some(v1::apply_workflow_request::Definition::Source(source)), ..Default::default() };
+        let newer = document("Workflow", "waits", "steps: [{id: other, set: 1}]");
+        WorkflowServiceClient::new(other).apply_workflow(named(&format!("apply{node}.1"), old.clone())).await.unwrap();
+        let revision = apply(&client, &newer).await;
+        WorkflowServiceClient::new(channel).apply_workflow(named(&format!("apply{node}.0"), old)).await.unwrap_err();
+        assert_eq!(apply(&client, &newer).await, revision, "the newer version stays");
+    }
+}

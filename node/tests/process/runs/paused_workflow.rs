@@ -166,7 +166,7 @@ async fn no_start_that_comes_after_the_answer_begins_also_not_by_a_leader_that_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_knows_too_little_is_named_and_one_that_follows_it_asks_first() {
+async fn a_leader_that_knows_too_little_is_named_and_hands_over_what_it_inherits() {
     let folder = tempfile::tempdir().unwrap();
     let stall = folder.path().join("stall");
     // Each node must keep some of its groups while others move.
@@ -204,24 +204,13 @@ async fn a_leader_that_knows_too_little_is_named_and_one_that_follows_it_asks_fi
     let of_late: BTreeSet<_> = led_by(late).await.union(&before).copied().collect();
     assert!(unconfirmed.is_subset(&of_late), "{unconfirmed:?} of {of_late:?}");
 
-    // A third node stops, whose shards had confirmed the pause. The late node takes over some of them, and still does not
-    // know of the pause. A node that stops shares its leaderships evenly; after a kill, the keeper might win all elections.
-    let inherited = led_by(stops).await;
+    // A third node stops, and shares its leaderships evenly. The late node can't catch up for its new ones, so it gives all away.
     assert!(cluster.stop(stops));
-    eventually("the late node leads shards of the stopped one", || async {
-        let led = led_by(late).await;
-        (led.iter().any(|shard| inherited.contains(shard)) && led_by(stops).await.is_empty()).then_some(())
-    })
-    .await;
-    let mut kept = 0;
+    eventually("the keeper leads all shards", || async { (led_by(keeper).await.len() == 16).then_some(()) }).await;
+    assert!(cluster.log(late).contains("it lacks changes of group 0"));
     for number in 0..64 {
-        let run = start(&of_keeper, "deploy", &format!("r{number}"), revision).await;
-        if !unconfirmed.contains(&run.shard) {
-            assert_eq!(run.status(), RunStatus::Queued, "shard {} was confirmed", run.shard);
-            kept += usize::from(led_by(late).await.contains(&run.shard));
-        }
+        assert_eq!(start(&of_keeper, "deploy", &format!("r{number}"), revision).await.status(), RunStatus::Queued);
     }
-    assert!(kept > 0, "some of them were started by the late node");
 
     std::fs::remove_file(&stall).unwrap();
     eventually("all leaders know", || async { pause(&of_keeper).await.unconfirmed_shards.is_empty().then_some(()) }).await;

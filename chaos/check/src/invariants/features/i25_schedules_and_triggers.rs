@@ -25,8 +25,8 @@ use crate::{
 pub(crate) const INVARIANT: Invariant =
     Invariant { id: "I25", title: "each time of a schedule and each event has one run or a reason", check };
 
-/// These calls have no request id, so a try that got no answer can take effect after the next call.
-const LATE_TRY: &str = "a fault delayed a try to pause or resume";
+/// A call that its client has given up can take effect after the next call.
+const LATE_TRY: &str = "the outcome of a call to pause or resume was unknown";
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for schedule in &joined.evidence.automation.schedules {
@@ -151,9 +151,9 @@ impl<'j, 'e> Judged<'j, 'e> {
         if firing.cause == "time" { 0 } else { self.joined.clock.slack_us / 1000 }
     }
 
-    /// True if a call met a fault, and took long enough for a second try.
+    /// True if a fault has left a call in doubt.
     fn may_be_repeated(&self, call: Span) -> bool {
-        call.to_us - call.from_us > self.joined.clock.slack_us && met_fault(self.joined, call)
+        self.schedule.in_doubt.contains(&call) && met_fault(self.joined, call)
     }
 
     fn stopped(&self, findings: &mut Findings) {

@@ -8,7 +8,7 @@ use prost_types::Timestamp;
 use quorus_chaos_base::random::Rng;
 use quorus_check::record::{
     Evidence, Shape,
-    automation::{Firing, Schedule},
+    automation::{Firing, Schedule, Span},
 };
 use quorus_sdk::v1::{self, OverlapPolicy};
 
@@ -126,17 +126,30 @@ impl Operator {
     }
 
     async fn pause(&mut self) {
-        let caller = &self.caller;
+        let caller = self.caller.clone();
         let request = v1::PauseScheduleRequest { name: NAME.to_owned(), reason: "a test".to_owned(), ..Default::default() };
-        let (pause, _) = timed(caller.insist("pause", || caller.client.pause_schedule(request.clone()))).await;
+        let pause = self.switch("pause", || caller.client.pause_schedule(request.clone())).await;
         caller.pause(self.record.every_ms.cast_unsigned() * 3 / 2).await;
-        let (resume, ()) = timed(self.resume()).await;
+        let resume = self.resume().await;
         self.record.pauses.push((pause, resume));
     }
 
-    async fn resume(&self) {
+    async fn resume(&mut self) -> Span {
+        let caller = self.caller.clone();
         let request = v1::ResumeScheduleRequest { name: NAME.to_owned(), ..Default::default() };
-        self.caller.insist("resume", || self.caller.client.resume_schedule(request.clone())).await;
+        self.switch("resume", || caller.client.resume_schedule(request.clone())).await
+    }
+
+    /// Pauses or resumes, and records if that may take effect once more.
+    async fn switch<T, F: Future<Output = Result<T, quorus_sdk::Error>>>(&mut self, what: &str, send: impl Fn() -> F) -> Span {
+        let (numbers_tries, calls) = (self.caller.story.look(|told| told.has_newest_format), std::cell::Cell::new(0));
+        let counted = || {
+            calls.set(calls.get() + 1);
+            send()
+        };
+        let (span, _) = timed(self.caller.insist(what, counted)).await;
+        self.record.in_doubt.extend((calls.get() > 1 || !numbers_tries).then_some(span));
+        span
     }
 
     async fn trigger(&mut self, request_id: String) {
@@ -173,7 +186,7 @@ impl Operator {
             if is_complete(&self.record) {
                 break;
             }
-            // A try to pause may have arrived after the resume.
+            // A failed call to pause may have arrived after the resume.
             let state = self.caller.client.get_schedule(v1::GetScheduleRequest { name: NAME.to_owned(), ..Default::default() }).await;
             if state.is_ok_and(|state| state.pause.is_some()) {
                 self.resume().await;

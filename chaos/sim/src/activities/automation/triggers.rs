@@ -171,7 +171,7 @@ async fn resume(caller: &Caller, name: &str) {
     caller.insist("resume", || caller.client.resume_trigger(request.clone())).await;
 }
 
-/// A try to pause may have arrived after the resume.
+/// A failed call to pause may have arrived after the resume.
 async fn resume_all(caller: &Caller) {
     for name in TRIGGERS {
         let state = caller.client.get_trigger(v1::GetTriggerRequest { name: name.to_owned(), ..Default::default() }).await;

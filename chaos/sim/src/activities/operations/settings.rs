@@ -1,7 +1,7 @@
 //! Turns settings on and off, each twice. The first call must change something, and the second must find that change.
 //!
-//! These calls have no request ids. So a call that was sent again may find its own change, and its lost copy may take effect
-//! later. That is the only excuse. Each round has a name of its own, which no run uses.
+//! A call that was sent again may find its own change. A call that has failed may take effect later, and so may any try before
+//! format 6. These are the only excuses. Each round has a name of its own, which no run uses.
 
 use std::{
     sync::{
@@ -89,6 +89,14 @@ struct Round<'a> {
     name: String,
 }
 
+/// How a call has reached its answer.
+struct Sent {
+    /// It may have been sent more than once.
+    is_repeated: bool,
+    /// One of its copies may still take effect.
+    may_return: bool,
+}
+
 impl Round<'_> {
     async fn run(&self) -> anyhow::Result<()> {
         if matches!(self.kind, "Queue" | "Worker") {
@@ -110,7 +118,7 @@ impl Round<'_> {
             }
             "Slo" | "Calendar" | "Policy" => {
                 // A second override would be a change, too: it lasts longer.
-                let (_, may_return) = self.send(&async || self.switch(true).await).await?;
+                let (_, Sent { may_return, .. }) = self.send(&async || self.switch(true).await).await?;
                 self.twice("end of the override", may_return, async || self.switch(false).await).await?;
             }
             "Limit" => {
@@ -131,34 +139,37 @@ impl Round<'_> {
 
     /// Makes a change twice. `may_be_undone`: a lost copy of the opposite change may arrive. Returns the same about this change.
     async fn twice(&self, what: &str, may_be_undone: bool, change: impl AsyncFn() -> Result<bool, Error>) -> anyhow::Result<bool> {
-        let (changed, first_repeated) = self.send(&change).await.context(what.to_owned())?;
-        let (changed_again, second_repeated) = self.send(&change).await.context(what.to_owned())?;
-        for (holds, is_excused, wrong) in [(changed, first_repeated, "changed nothing"), (!changed_again, may_be_undone, "was lost")] {
+        let (changed, first) = self.send(&change).await.context(what.to_owned())?;
+        let (changed_again, second) = self.send(&change).await.context(what.to_owned())?;
+        for (holds, is_excused, wrong) in [(changed, first.is_repeated, "changed nothing"), (!changed_again, may_be_undone, "was lost")] {
             if !holds && is_excused {
                 self.caller.story.count("operations.excused", 1);
             } else {
                 expect(&self.caller.story, holds, format_args!("{} {}: the acknowledged {what} {wrong}", self.kind, self.name));
             }
         }
-        Ok(first_repeated || second_repeated)
+        Ok(first.may_return || second.may_return)
     }
 
-    /// Sends a call until it is answered. Also returns whether it may have been sent more than once.
-    async fn send<T>(&self, call: &impl AsyncFn() -> Result<T, Error>) -> Result<(T, bool), Error> {
+    /// Sends a call until it is answered.
+    async fn send<T>(&self, call: &impl AsyncFn() -> Result<T, Error>) -> Result<(T, Sent), Error> {
         await_fault(self.caller, PAUSE).await;
         self.repeated.store(false, Ordering::Relaxed);
         let faults = || self.caller.story.look(|told| told.faults.len());
         let (began, faults_before) = (Instant::now(), faults());
+        let mut is_in_doubt = !self.caller.story.look(|told| told.has_newest_format);
         loop {
             match call().await {
                 Ok(answer) => {
                     // A node, too, sends a request again if it loses the leader.
                     let was_interrupted = faults() > faults_before || began.elapsed() >= self.caller.scene.raft.election_min;
-                    return Ok((answer, was_interrupted || self.repeated.load(Ordering::Relaxed)));
+                    let is_repeated = was_interrupted || self.repeated.load(Ordering::Relaxed);
+                    return Ok((answer, Sent { is_repeated, may_return: is_repeated && is_in_doubt }));
                 }
                 Err(error) if has_code(&error, &[Code::InvalidArgument, Code::PermissionDenied, Code::NotFound]) => return Err(error),
                 Err(_) => self.repeated.store(true, Ordering::Relaxed),
             }
+            is_in_doubt = true;
             sleep(PAUSE).await;
         }
     }

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import math
 import random
 import time
+import uuid
 from collections.abc import AsyncGenerator, Awaitable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
@@ -159,11 +161,13 @@ class Transport:
     async def _repeat(self, called: Method, request: Message, timeout: float) -> Message:
         rotation = self._rotation()
         tries = Tries(rotation, timeout, starts=called.path.endswith(_STARTS))
+        call, numbers = uuid.uuid4().hex, itertools.count()
         while True:
             node, within = rotation.node, min(_TRY_TIMEOUT, tries.time_left)
             try:
                 with _unless_blocked(tries, within):
-                    answer = await self._unless_silent(rotation, self._try(node, called, request, within), within)
+                    once = self._try(node, called, request, within, f"{call}.{next(numbers)}")
+                    answer = await self._unless_silent(rotation, once, within)
             except ApiError as error:
                 if error.code == "RESOURCE_EXHAUSTED":
                     self._answered_at[node] = time.monotonic()
@@ -196,8 +200,9 @@ class Transport:
         stub = make(called.path, response_deserializer=called.response.FromString)
         return stub(request.SerializeToString(), metadata=tuple(headers.items()), **options)
 
-    async def _try(self, node: Node, called: Method, request: Message, timeout: float) -> Message:
-        call = self._open(node, called, request, self._cluster.headers(), timeout=timeout)
+    async def _try(self, node: Node, called: Method, request: Message, timeout: float, name: str) -> Message:
+        """Make one try. With its name, the cluster refuses it if it arrives after a later try."""
+        call = self._open(node, called, request, {**self._cluster.headers(), "quorus-try": name}, timeout=timeout)
         try:
             answer = await call
         except grpc.RpcError as error:

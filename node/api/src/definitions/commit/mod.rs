@@ -97,8 +97,9 @@ async fn apply_here(
             let mut judged = Judgement::of(context, request_context, &commit, message.principal.as_ref(), Purpose::Apply).await?;
             judged.refusal(commit.max_deletions)?;
             let mut revision = judged.commit.judged_at;
-            if !judged.commit.changes.is_empty() || !judged.commit.sets.is_empty() {
-                match propose(context, group, &mut judged).await.transpose()? {
+            // Group 0 must see a repeated call even without a change, to refuse its earlier tries.
+            if !judged.commit.changes.is_empty() || !judged.commit.sets.is_empty() || request_context.tries.current().is_repeated() {
+                match propose(context, request_context, group, &mut judged).await.transpose()? {
                     None => return Ok(None),
                     Some(SystemAnswer::Committed { answers: None, .. }) => continue,
                     Some(answer) => revision = answer.revision(),
@@ -117,7 +118,12 @@ async fn apply_here(
 }
 
 /// Lets the schedules that are replaced decide about their times so far, and proposes the commit.
-async fn propose(context: &Arc<ServiceContext>, group: &Group, judged: &mut Judgement) -> Option<Result<SystemAnswer, Status>> {
+async fn propose(
+    context: &Arc<ServiceContext>,
+    request_context: &RequestContext,
+    group: &Group,
+    judged: &mut Judgement,
+) -> Option<Result<SystemAnswer, Status>> {
     let time = context.clock.now();
     for change in &judged.commit.changes {
         if let SystemCommand::ApplySchedule(schedule) = change
@@ -126,5 +132,5 @@ async fn propose(context: &Arc<ServiceContext>, group: &Group, judged: &mut Judg
             return Some(Err(status));
         }
     }
-    propose_at(context, group, &SystemCommand::Commit(std::mem::take(&mut judged.commit)), time).await
+    propose_at(context, request_context, group, &SystemCommand::Commit(std::mem::take(&mut judged.commit)), time).await
 }

@@ -86,8 +86,12 @@ fn parts_of_shards_that_were_split_off_are_stale_and_change_nothing() {
 }
 
 #[test]
-fn each_shard_has_the_mark_because_it_may_become_a_group() {
+fn each_shard_has_the_mark_and_the_needed_revision_because_it_may_become_a_group() {
     let mut group = group(&[0]);
     apply(&mut group, &log::Record { mark: 7, ..record(TERM, vec![start(1)]) });
     assert_eq!(stores(&group).map(|store| store.mark().unwrap()), [7, 7, 7]);
+    for needed_revision in [9, 8] {
+        apply(&mut group, &log::Record { needed_revision, ..record(TERM, Vec::new()) });
+        assert_eq!(stores(&group).map(|store| store.needed_revision().unwrap()), [9, 9, 9]);
+    }
 }

@@ -9,7 +9,7 @@ use crate::{
     codec::{CodecError, decode, decode_named, digest_from_proto, encode_named, principal_from_proto, principal_to_proto},
     formats::Format,
     system::{
-        AddressVerdict, Commit, SystemAnswer, SystemCommand, WorkflowApplied,
+        AddressVerdict, Commit, Source, SystemAnswer, SystemCommand, WorkflowApplied,
         backup::hold,
         cluster::{
             encoding::{cluster_from_proto, cluster_to_proto},
@@ -23,11 +23,11 @@ use crate::{
 /// Encodes a command as a record of group 0's log. `time` is when the command was proposed.
 pub(in crate::system) fn encode_system_command(
     command: &SystemCommand,
-    origin: Option<log::Origin>,
+    Source { origin, call_try }: Source,
     time: Timestamp,
     format: Format,
 ) -> Bytes {
-    encode_named(&log::SystemRecord { time_ms: time.0, command: Some(system_command_to_proto(command)), origin }, format)
+    encode_named(&log::SystemRecord { time_ms: time.0, command: Some(system_command_to_proto(command)), origin, call_try }, format)
 }
 
 fn system_command_to_proto(command: &SystemCommand) -> Command {
@@ -89,11 +89,10 @@ fn system_command_to_proto(command: &SystemCommand) -> Command {
     }
 }
 
-/// Decodes a record of group 0's log. Returns the time when the command was proposed, its origin if the record
-/// has it, and the command.
-pub(in crate::system) fn decode_system_command(record: Bytes) -> Result<(Timestamp, Option<log::Origin>, SystemCommand), CodecError> {
+/// Decodes a record of group 0's log. Returns the time when the command was proposed, its source, and the command.
+pub(in crate::system) fn decode_system_command(record: Bytes) -> Result<(Timestamp, Source, SystemCommand), CodecError> {
     let proto: log::SystemRecord = decode_named("system record", record)?;
-    Ok((Timestamp(proto.time_ms), proto.origin, system_command_from_proto(proto.command)?))
+    Ok((Timestamp(proto.time_ms), Source { origin: proto.origin, call_try: proto.call_try }, system_command_from_proto(proto.command)?))
 }
 
 fn system_command_from_proto(command: Option<Command>) -> Result<SystemCommand, CodecError> {
@@ -159,6 +158,7 @@ pub(in crate::system) fn encode_system_answer(answer: &SystemAnswer) -> Bytes {
 
 fn system_answer_to_proto(answer: &SystemAnswer) -> log::SystemAnswer {
     let answer = match answer {
+        SystemAnswer::LateTry => Answer::LateTry(log::LateTry {}),
         SystemAnswer::Committed { answers, revision } => Answer::Committed(log::Committed {
             stale: answers.is_none(),
             answers: answers.iter().flatten().map(system_answer_to_proto).collect(),
@@ -206,6 +206,7 @@ pub(in crate::system) fn decode_system_answer(bytes: Bytes) -> Result<SystemAnsw
 
 fn system_answer_from_proto(proto: log::SystemAnswer) -> Result<SystemAnswer, CodecError> {
     Ok(match proto.answer.ok_or(CodecError::UnknownKind { what: "system answer" })? {
+        Answer::LateTry(_) => SystemAnswer::LateTry,
         Answer::Committed(log::Committed { stale, answers, revision }) => {
             let answers = answers.into_iter().map(system_answer_from_proto).collect::<Result<_, _>>()?;
             SystemAnswer::Committed { answers: (!stale).then_some(answers), revision }

@@ -1,6 +1,7 @@
 //! Commands that group 0 applies, and its answers.
 
 pub(super) mod encoding;
+pub(super) mod tries;
 
 use bytes::Bytes;
 use quorus_engine::{Principal, Timestamp};
@@ -99,6 +100,8 @@ pub enum SystemCommand {
 /// The answer of group 0 to a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SystemAnswer {
+    /// Answer to any command whose call had a later try applied. Nothing has changed.
+    LateTry,
     /// Answer to `ApplyWorkflow`.
     WorkflowApplied(WorkflowApplied),
     /// Answer to `DeleteWorkflow`.
@@ -183,19 +186,29 @@ pub enum AddressVerdict {
     OtherIncarnation,
 }
 
+/// The call that a command comes from.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Source {
+    /// Who made the call.
+    pub origin: Option<log::Origin>,
+    /// `None` for what a node does by itself.
+    pub call_try: Option<log::CallTry>,
+}
+
 impl SystemCommand {
     /// Encodes the command as a log record while `format` is active. If the command exists only
     /// since a newer format, the record names that format, so that programs that can't read it
     /// stop.
     pub fn encode(&self, time: Timestamp, format: Format) -> Bytes {
-        self.encode_from(None, time, format)
+        self.encode_from(Source::default(), time, format)
     }
 
-    /// Encodes the command like [`Self::encode`], with its origin if the change is kept for audits.
-    pub fn encode_from(&self, origin: Option<&log::Origin>, time: Timestamp, format: Format) -> Bytes {
+    /// Encodes the command like [`Self::encode`], with its try, and with its origin if the change is kept for audits.
+    pub fn encode_from(&self, source: Source, time: Timestamp, format: Format) -> Bytes {
         let format = format.max(self.since());
-        let origin = origin.filter(|_| format >= Format::V3 && (matches!(self, Self::Commit(_)) || Change::of(self).is_some()));
-        encoding::encode_system_command(self, origin.cloned(), time, format)
+        let origin = source.origin.filter(|_| format >= Format::V3 && (matches!(self, Self::Commit(_)) || Change::of(self).is_some()));
+        let call_try = source.call_try.filter(|_| format >= Format::V6);
+        encoding::encode_system_command(self, Source { origin, call_try }, time, format)
     }
 
     /// The oldest format that has the command.
@@ -223,11 +236,11 @@ impl SystemCommand {
     /// # Errors
     /// If the record is damaged, or was written by a newer version.
     pub fn decode(record: Bytes) -> Result<(Timestamp, Self), CodecError> {
-        Self::decode_with_origin(record).map(|(time, _, command)| (time, command))
+        Self::decode_with_source(record).map(|(time, _, command)| (time, command))
     }
 
-    /// Decodes a record like [`Self::decode`]. Also returns the origin of the command, if the record has it.
-    pub(crate) fn decode_with_origin(record: Bytes) -> Result<(Timestamp, Option<log::Origin>, Self), CodecError> {
+    /// Decodes a record like [`Self::decode`]. Also returns the source of the command.
+    pub(crate) fn decode_with_source(record: Bytes) -> Result<(Timestamp, Source, Self), CodecError> {
         encoding::decode_system_command(record)
     }
 }
