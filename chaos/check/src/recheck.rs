@@ -30,9 +30,7 @@ pub enum Output {
 
 /// Judges the folder, writes `results.json` and prints the verdicts.
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let folder = Folder::open(args.dir);
-    let results = judge(&folder.read()?);
-    folder.write_json("results.json", &results)?;
+    let results = judge_folder(&Folder::open(args.dir))?;
     match args.output {
         Output::Human => anstream::print!("{}", human(&results)),
         Output::Json => anstream::println!("{}", serde_json::to_string_pretty(&results)?),
@@ -40,11 +38,22 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(exit_code(results.verdict))
 }
 
-/// The exit code for a verdict: 0 valid or not applicable, 1 violated, 2 unknown.
+/// Judges the evidence and the journal of the experiment, and writes `results.json`.
+pub fn judge_folder(folder: &Folder) -> anyhow::Result<Results> {
+    let mut results = judge(&folder.read()?);
+    let journal: Option<serde_json::Value> = folder.read_json("journal.json")?;
+    if results.verdict != Verdict::Violated && journal.is_some_and(|journal| journal["deviated"] == true) {
+        results.verdict = Verdict::Deviated;
+    }
+    folder.write_json("results.json", &results)?;
+    Ok(results)
+}
+
+/// The exit code for a verdict: 0 valid or not applicable, 1 violated or deviated, 2 unknown.
 pub fn exit_code(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Valid | Verdict::NotApplicable => ExitCode::SUCCESS,
-        Verdict::Violated => ExitCode::from(1),
+        Verdict::Violated | Verdict::Deviated => ExitCode::from(1),
         Verdict::Unknown => ExitCode::from(2),
     }
 }
@@ -176,5 +185,29 @@ mod tests {
         assert_eq!(format!("{code:?}"), format!("{:?}", exit_code(Verdict::Unknown)), "nothing was done");
         let written: Results = serde_json::from_slice(&std::fs::read(folder.file("results.json")).unwrap()).unwrap();
         assert_eq!(written.verdict, Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_valid_day_is_not_valid_with_a_deviation_or_without_one_of_its_files() {
+        let temporary = tempfile::tempdir().unwrap();
+        let (folder, mut scene) = (Folder::create(temporary.path()).unwrap(), Scene::new());
+        let run = scene.start("order-7", "w");
+        scene.task(&run, "charge");
+        scene.succeed(&run);
+        let mut evidence = scene.evidence();
+        folder.write(&evidence).unwrap();
+        evidence.setup.files = folder.files_of_evidence().unwrap();
+        folder.write(&evidence).unwrap();
+        assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Valid);
+
+        assert!(evidence.setup.files.iter().any(|name| name.starts_with("audit/")));
+        for name in &evidence.setup.files {
+            std::fs::remove_file(folder.file(name)).unwrap();
+            let results = judge_folder(&folder).unwrap();
+            assert!(results.verdict != Verdict::Valid && results.reasons.concat().contains(name), "{name}: {results:?}");
+            folder.write(&evidence).unwrap();
+        }
+        folder.write_json("journal.json", &serde_json::json!({"deviated": true})).unwrap();
+        assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Deviated);
     }
 }

@@ -21,6 +21,8 @@ pub enum Verdict {
     Unknown,
     /// The experiment produced no facts for this invariant, and had not promised any.
     NotApplicable,
+    /// Only for a whole experiment: nothing is violated, but its hypothesis did not hold after the faults.
+    Deviated,
 }
 
 impl Verdict {
@@ -29,6 +31,7 @@ impl Verdict {
         match self {
             Self::Valid => "valid",
             Self::Violated => "VIOLATED",
+            Self::Deviated => "DEVIATED",
             Self::Unknown => "unknown",
             Self::NotApplicable => "not applicable",
         }

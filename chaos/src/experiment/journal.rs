@@ -152,7 +152,11 @@ impl Run {
         if let Some(exception) = self.exception.first() {
             return exception.clone();
         }
-        let said = |name: &str| self.output[name].as_str().unwrap_or_default().trim().lines().last().unwrap_or_default().to_owned();
+        let said = |name: &str| {
+            let text = self.output[name].as_str().unwrap_or_default().trim();
+            // A hint may follow the error.
+            text.lines().rfind(|line| line.starts_with("error")).or(text.lines().last()).unwrap_or_default().to_owned()
+        };
         let said = [said("stderr"), said("stdout")].into_iter().find(|said| !said.is_empty()).unwrap_or_default();
         format!("exit code {}: {said}", self.output["status"])
     }

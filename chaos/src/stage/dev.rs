@@ -18,6 +18,11 @@ use super::card::NodeCard;
 const DEV_CARD: &str = "dev.json";
 /// How long a node may take to run again after it ended. `quorusd dev --restart` needs two seconds.
 const BACK_WITHIN: Duration = Duration::from_secs(10);
+/// The line that a fault adds to the log of a node before it ends that node.
+pub const END_IS_PLANNED: &str = "quorus-chaos: a fault ends the node";
+/// Why the workload and the probes can't work with a secure cluster.
+pub const IS_SECURE: &str = "this cluster accepts only encrypted connections, and quorus-chaos makes none; start `quorusd dev` without --secure, \
+    or simulate a secure cluster: quorus-chaos sim --features secure";
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// A cluster of `quorusd dev`, named by its folder.
@@ -33,6 +38,9 @@ pub struct DevCard {
     pub pid: u32,
     /// True if a node that ends is started again automatically.
     pub restart: bool,
+    /// True if the nodes accept only encrypted connections.
+    #[serde(default)]
+    pub secure: bool,
     /// The nodes of the cluster.
     pub nodes: Vec<NodeCard>,
 }
@@ -67,6 +75,17 @@ impl Dev {
     pub fn signal(&self, id: u64, signal: Signal) -> anyhow::Result<()> {
         let pid = self.pid_of(id)?.with_context(|| format!("node {id} is not alive"))?;
         send(pid, signal).with_context(|| format!("signalling node {id}"))
+    }
+
+    /// Ends a node with a signal, and notes in its log that this is planned.
+    pub fn end(&self, id: u64, signal: Signal) -> anyhow::Result<()> {
+        self.must_restart()?;
+        if let Some(node) = self.card()?.nodes.iter().find(|node| node.id == id && node.pid.is_some()) {
+            let log = fs::File::options().append(true).open(&node.log);
+            log.and_then(|mut log| std::io::Write::write_all(&mut log, format!("{END_IS_PLANNED}\n").as_bytes()))
+                .with_context(|| format!("writing {}", node.log.display()))?;
+        }
+        self.signal(id, signal)
     }
 
     /// The process id of a node; None if it is not running.

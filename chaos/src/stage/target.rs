@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     card::{Card, NodeCard, SOCKET},
     control::Remote,
-    dev::Dev,
+    dev::{Dev, IS_SECURE},
 };
 
 /// The target if none is given.
@@ -119,7 +119,11 @@ impl TargetArgs {
     pub fn cards(&self) -> anyhow::Result<Vec<NodeCard>> {
         match &self.target {
             Target::Stage(folder) => Ok(Card::read(folder)?.nodes),
-            Target::Dev(folder) => Ok(Dev::open(folder)?.card()?.nodes),
+            Target::Dev(folder) => {
+                let card = Dev::open(folder)?.card()?;
+                anyhow::ensure!(!card.secure, IS_SECURE);
+                Ok(card.nodes)
+            }
             Target::Addresses(_) => Ok(Vec::new()),
         }
     }

@@ -75,7 +75,7 @@ impl TargetCluster {
     pub async fn kill(&mut self, id: u64) -> anyhow::Result<()> {
         match self {
             Self::Stage(stage) => stage.cluster.kill(id).await,
-            Self::Dev(dev) => dev.must_restart().and_then(|()| dev.signal(id, Signal::Kill)),
+            Self::Dev(dev) => dev.end(id, Signal::Kill),
         }
     }
 
@@ -83,7 +83,7 @@ impl TargetCluster {
     pub fn ask_to_stop(&mut self, id: u64) -> anyhow::Result<()> {
         match self {
             Self::Stage(stage) => stage.cluster.ask_to_stop(id),
-            Self::Dev(dev) => dev.must_restart().and_then(|()| dev.signal(id, Signal::Stop)),
+            Self::Dev(dev) => dev.end(id, Signal::Stop),
         }
     }
 

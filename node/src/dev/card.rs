@@ -21,6 +21,8 @@ struct Card<'a> {
     pid: u32,
     /// True if dead nodes are restarted.
     restart: bool,
+    /// True if the nodes accept only encrypted connections.
+    secure: bool,
     nodes: Vec<Node<'a>>,
 }
 
@@ -45,7 +47,7 @@ pub(super) fn of(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) -> 
         data: &node.data,
         log: &node.log,
     });
-    Ok(serde_json::to_value(Card { pid: std::process::id(), restart, nodes: nodes.collect() })?)
+    Ok(serde_json::to_value(Card { pid: std::process::id(), restart, secure: layout.secure, nodes: nodes.collect() })?)
 }
 
 /// Writes the file.

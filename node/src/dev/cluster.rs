@@ -210,6 +210,14 @@ impl Cluster {
         } else {
             format!("{} of {} nodes continue", self.alive.len(), self.options.nodes)
         };
+        // A node can't log its own crash. Game days look for this line.
+        if let Some(node) = self.layout.nodes.iter().find(|node| node.id == exit.id) {
+            let line = format!("dev: the node ended ({})\n", describe(&exit.status));
+            let log = std::fs::File::options().append(true).open(&node.log);
+            if let Err(error) = log.and_then(|mut log| io::Write::write_all(&mut log, line.as_bytes())) {
+                console::say(&format!("writing {}: {error}", node.log.display()));
+            }
+        }
         console::say(&format!("node {} ended ({}); {more}", exit.id, describe(&exit.status)));
     }
 

@@ -7,8 +7,8 @@
 //! - it only waits for its client, which was told that the run does not exist: a start with an unknown outcome came late.
 //!
 //! Sources: histories, shapes, operations; the ledger only explains a violation. Limits: let `T` be two leases plus the clock
-//! bound plus [`SETTLE_US`]. If the export came less than `T` after healing or after the start of a run, that run makes the
-//! verdict unknown only.
+//! bound plus [`SETTLE_US`], or a shorter time that the experiment names. If the export came less than `T` after healing or after
+//! the start of a run, that run makes the verdict unknown only.
 
 use quorus_proto::v1::{EventType, HistoryEvent, RunStatus, StepStatus};
 
@@ -34,7 +34,8 @@ type Stuck<'e> = (&'static str, &'e HistoryEvent);
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     let setup = &joined.evidence.setup;
-    let patience = 2 * joined.lease_us() + joined.clock.slack_us + SETTLE_US;
+    let usual = 2 * joined.lease_us() + joined.clock.slack_us + SETTLE_US;
+    let patience = if setup.end_within_us == 0 { usual } else { usual.min(signed(setup.end_within_us)) };
     let judge = Judge { joined, long_ago: signed(setup.exported_us) - patience };
     for run in joined.runs.values() {
         let Some(started) = run.started().filter(|_| is_open(run)) else {
@@ -295,6 +296,11 @@ mod tests {
         let mut scene = Scene::new();
         let run = scene.start("r", "w");
         scene.task(&run, "a");
-        assert_eq!(result(&scene.evidence(), "I6").verdict, Verdict::Unknown);
+        let mut evidence = scene.evidence();
+        assert_eq!(result(&evidence, "I6").verdict, Verdict::Unknown);
+        evidence.setup.exported_us += 20_000_000;
+        assert_eq!(result(&evidence, "I6").verdict, Verdict::Unknown);
+        evidence.setup.end_within_us = 20_000_000;
+        assert_eq!(result(&evidence, "I6").verdict, Verdict::Violated, "the experiment allows no more time");
     }
 }

@@ -83,6 +83,12 @@ pub struct Setup {
     /// True if the programs were built with `--release`. Only then are their speeds judged.
     #[serde(default)]
     pub release_build: bool,
+    /// The time after healing in which the experiment wants all runs to end; 0 if it names none.
+    #[serde(default)]
+    pub end_within_us: u64,
+    /// The files of evidence that a game day has written. If one is missing later, nothing is proven.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
     /// The counts that the experiment demands, by name. The module `check::demand` explains the names.
     pub expects: BTreeMap<String, u64>,
 }

@@ -33,6 +33,21 @@ use super::{Evidence, Fault, Figure, Operation, Replica, Shape, evidence::Setup,
 
 /// Name of the folder with the exported replicas.
 const AUDIT: &str = "audit";
+/// The other files of evidence, except `setup.json`.
+const RECORDS: [&str; 12] = [
+    "shapes.json",
+    "history.jsonl",
+    "ledger.jsonl",
+    "nemesis.jsonl",
+    FIGURES,
+    "automation.json",
+    "services.json",
+    "stored.json",
+    "journals.jsonl",
+    "ends.json",
+    "probes.jsonl",
+    "harness.jsonl",
+];
 
 /// A results folder.
 #[derive(Clone, Debug)]
@@ -87,7 +102,17 @@ impl Folder {
         self.write_lines("harness.jsonl", &evidence.harness_errors)
     }
 
-    /// Reads all evidence. A missing file counts as empty, except `setup.json`.
+    /// The names of the files of evidence that exist, except `setup.json`.
+    pub fn files_of_evidence(&self) -> anyhow::Result<Vec<String>> {
+        let replicas = fs::read_dir(self.file(AUDIT)).into_iter().flatten();
+        let mut names =
+            replicas.map(|entry| Ok(format!("{AUDIT}/{}", entry?.file_name().display()))).collect::<anyhow::Result<Vec<_>>>()?;
+        names.extend(RECORDS.iter().filter(|name| self.file(name).exists()).map(ToString::to_string));
+        names.sort();
+        Ok(names)
+    }
+
+    /// Reads all evidence. A missing file counts as empty, except `setup.json`. If that names the file, it is an error of the runner.
     pub fn read(&self) -> anyhow::Result<Evidence> {
         let setup: Setup = self.read_json("setup.json")?.with_context(|| format!("{} has no setup.json", self.path.display()))?;
         let shapes: Vec<Shape> = self.read_json("shapes.json")?.unwrap_or_default();
@@ -96,7 +121,11 @@ impl Folder {
         let faults: Vec<Fault> = self.read_lines("nemesis.jsonl")?;
         let figures: Vec<Figure> = self.read_lines(FIGURES)?;
         let replicas = self.read_replicas()?;
-        let harness_errors = self.read_lines("harness.jsonl")?;
+        let mut harness_errors = self.read_lines("harness.jsonl")?;
+        let missing: Vec<&str> = setup.files.iter().map(String::as_str).filter(|name| !self.file(name).exists()).collect();
+        if let Some(first) = missing.first() {
+            harness_errors.push(format!("{} of its files of evidence are missing, such as {first}", missing.len()));
+        }
         let shapes = shapes.into_iter().map(|shape| (shape.workflow.clone(), shape)).collect();
         Ok(Evidence {
             setup,
@@ -169,7 +198,7 @@ impl Folder {
         file.flush().with_context(|| format!("writing {}", path.display()))
     }
 
-    fn read_json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<Option<T>> {
+    pub(crate) fn read_json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<Option<T>> {
         let path = self.file(name);
         let Some(text) = read_if_there(&path)? else { return Ok(None) };
         serde_json::from_str(&text).with_context(|| format!("reading {}", path.display())).map(Some)

@@ -86,7 +86,7 @@ fn sha256(path: &Path) -> anyhow::Result<String> {
     }
 }
 
-/// Completes `setup.json`, which the workload has begun.
+/// Completes `setup.json`, which the workload has begun. All other evidence must be written before.
 pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64, healed_us: u64, exported_us: u64) -> anyhow::Result<()> {
     let path = folder.file("setup.json");
     let mut setup: Setup = match fs::read_to_string(&path) {
@@ -102,6 +102,8 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64
     setup.clock_bound_ms = or(setup.clock_bound_ms, CLOCK_BOUND_MS);
     setup.healed_us = healed_us;
     setup.exported_us = exported_us;
+    setup.end_within_us = about.game_day.end_within_seconds.saturating_mul(1_000_000);
+    setup.files = folder.files_of_evidence()?;
     // The nodes are built together with this program, so they have the same profile.
     setup.release_build = !cfg!(debug_assertions);
     if setup.wall_at_zero_ms == 0 {

@@ -26,7 +26,7 @@ use tokio::{
 use super::{
     super::{
         journal::{Journal, Status},
-        model::Experiment,
+        model::{Experiment, Setting},
         player::{self, Options, Stops},
     },
     collect::{self, About},
@@ -178,13 +178,17 @@ impl Day {
     }
 
     async fn on(&mut self, cluster: Option<&Cluster>, outcome: &mut Outcome) {
-        let vars = &mut self.options.vars;
+        let (vars, text) = (&mut self.options.vars, self.experiment.raw.to_string());
         for (name, value) in [
             ("seed", Some(Value::from(self.about.seed.to_string()))),
             ("results", Some(Value::from(self.results.path().display().to_string()))),
             ("target", cluster.map(|cluster| Value::from(cluster.target.clone()))),
             ("endpoints", cluster.map(|cluster| Value::from(cluster.endpoints.join(",")))),
         ] {
+            // Within a longer text, a name that is not declared may be meant for a shell.
+            if value.is_some() && text.contains(&format!("\"${{{name}}}\"")) {
+                self.experiment.configuration.entry(name.to_owned()).or_insert(Setting::Static(Value::Null));
+            }
             if let Some(value) = value.filter(|_| self.experiment.configuration.contains_key(name)) {
                 vars.entry(name.to_owned()).or_insert(value);
             }
@@ -392,9 +396,9 @@ impl Day {
         }
         self.show.part("judging");
         let gathered = collect::gather(&cluster.folder, &self.results)
-            .and_then(|()| collect::complete_setup(&self.results, &self.experiment.title, &self.about, began_us, healed_us, exported_us))
             .and_then(|()| self.results.write_json("ends.json", &ends()?))
-            .and_then(|()| self.results.write_lines("harness.jsonl", &outcome.harness_errors));
+            .and_then(|()| self.results.write_lines("harness.jsonl", &outcome.harness_errors))
+            .and_then(|()| collect::complete_setup(&self.results, &self.experiment.title, &self.about, began_us, healed_us, exported_us));
         if let Err(error) = gathered {
             outcome.harness_errors.push(format!("{error:#}"));
             return;

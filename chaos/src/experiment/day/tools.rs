@@ -126,6 +126,7 @@ impl Tools {
         let card = card.with_context(|| format!("{} holds no {}: is the cluster up?", folder.display(), names.join(" and no ")))?;
         let text = std::fs::read(&card).with_context(|| format!("reading {}", card.display()))?;
         let card: Value = serde_json::from_slice(&text).with_context(|| format!("reading {}", card.display()))?;
+        anyhow::ensure!(card["secure"] != true, crate::stage::dev::IS_SECURE);
         let comes_back = card["restart"].as_bool().unwrap_or(true);
         let workers = card["workers"].as_array().into_iter().flatten();
         let ledgers = workers.filter_map(|worker| worker["ledger"].as_str()).map(PathBuf::from).collect();

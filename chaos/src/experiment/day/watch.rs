@@ -12,12 +12,14 @@ use quorus_sdk::monotonic_us;
 use serde_json::Value;
 
 use super::collect::{files_below, node_of_log};
-use crate::stage::card::ENDS;
+use crate::stage::{card::ENDS, dev::END_IS_PLANNED};
 
 /// What a log says after a panic, and after the end of a background task. `docs/operate/background-tasks.md` names these words.
 const FAILURES: [&str; 2] = ["panicked", "the background task "];
 /// What a node logs when it stops itself.
 const STOPPED: &str = "the node stopped: ";
+/// What `quorusd dev` adds to the log of a node after its end.
+const ENDED: &str = "dev: the node ended (";
 
 /// The logs and the record of ends in a cluster's folder, from some time on. The default begins with the cluster.
 #[derive(Debug, Default)]
@@ -40,8 +42,13 @@ impl Watch {
             let text = self.read(&folder.join(ENDS))?;
             ends.seen = text.lines().map(serde_json::from_str).collect::<Result<_, _>>().with_context(|| format!("reading {ENDS}"))?;
         }
-        let tells = |line: &&str| FAILURES.iter().any(|words| line.contains(words)) || (!is_stage && line.contains(STOPPED));
         for (who, path) in logs(folder) {
+            let mut is_planned = false;
+            let tells = |line: &&str| {
+                is_planned |= line.contains(END_IS_PLANNED);
+                let has_crashed = line.contains(ENDED) && !std::mem::take(&mut is_planned);
+                has_crashed || FAILURES.iter().any(|words| line.contains(words)) || (!is_stage && line.contains(STOPPED))
+            };
             let end = |line: &str| End { who: who.clone(), at_us: monotonic_us(), how: line.to_owned(), cause: None };
             ends.seen.extend(self.read(&path)?.lines().filter(tells).map(end));
             ends.watched.insert(who);
@@ -90,5 +97,14 @@ mod tests {
         let who = |is_stage| watch.ends(folder.path(), is_stage).unwrap().seen.into_iter().map(|end| end.who).collect::<Vec<_>>();
         assert_eq!(who(true), ["node-4", "node-2", "worker-1"]);
         assert_eq!(who(false), ["node-4", "node-2", "node-3", "worker-1"]);
+    }
+
+    #[test]
+    fn one_fault_explains_one_end_of_a_dev_node() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = format!("{END_IS_PLANNED}\nstops\n{ENDED}signal 9)\nstarts\n{ENDED}signal 6)\n");
+        fs::write(folder.path().join("node-1.log"), log).unwrap();
+        let seen = Watch::default().ends(folder.path(), false).unwrap().seen;
+        assert_eq!(seen.iter().map(|end| end.how.as_str()).collect::<Vec<_>>(), ["dev: the node ended (signal 6)"]);
     }
 }

@@ -182,6 +182,9 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     signals.abort();
     if let Some(journal) = &outcome.journal {
         results.write_json("journal.json", journal)?;
+        if journal.deviated && outcome.judgement.is_some() {
+            quorus_check::recheck::judge_folder(&results)?;
+        }
         if let Some(path) = &args.journal_path {
             std::fs::write(path, serde_json::to_vec_pretty(journal)?).with_context(|| format!("writing {}", path.display()))?;
         }

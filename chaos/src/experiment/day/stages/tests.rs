@@ -45,7 +45,7 @@ async fn hold(fault: &str, target: Target, judged: &str, before: impl FnOnce(&mu
     let environment = vec![("LOG".to_owned(), folder.path().join("log").display().to_string()), ("JUDGED".to_owned(), judged.to_owned())];
     let process = |arguments: Value| json!({"type": "process", "path": program, "arguments": arguments});
     let root = json!({
-        "title": "t", "description": "d", "configuration": {"target": "nobody"},
+        "title": "t", "description": "d",
         "steady-state-hypothesis": {"title": "h", "probes": [
             {"type": "probe", "name": "p", "tolerance": 0, "provider": process(json!(["probe", "leader", "--target", "${target}"]))}]},
         "method": [{"type": "action", "name": "f", "provider": process(json!(["fault", fault, "--target", "${target}"]))}],
