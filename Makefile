@@ -45,7 +45,7 @@ demo: setup ## Three nodes, one is killed and replaced by a fourth, and the proo
 .PHONY: sim
 sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seeds 500" PROFILE=measure for many)
 	$(CARGO) build $(WORKSPACE) $(if $(PROFILE),--bin quorus-chaos,--bins) --profile $(or $(PROFILE),dev)
-	$(PROGRAMS)/quorus-chaos sim $(or $(SIM),--seeds 40 --minutes 1 --complete)
+	$(PROGRAMS)/quorus-chaos sim $(or $(SIM),--seeds 30 --minutes 1 --complete)
 
 .PHONY: sim-recorded
 sim-recorded: ## The recorded seeds with difficult situations

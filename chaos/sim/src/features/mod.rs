@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn each_pair_of_features_meets_in_the_seeds_of_ci() {
-        let drawn: Vec<Features> = (1..=40).map(Features::of_seed).collect();
+        let drawn: Vec<Features> = (1..=30).map(Features::of_seed).collect();
         for (one, ..) in ALL {
             for (other, ..) in ALL.into_iter().filter(|(other, ..)| *other != one) {
                 assert!(drawn.iter().any(|seed| seed.has(one) && seed.has(other)), "{one:?} and {other:?}");
