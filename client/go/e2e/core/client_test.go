@@ -218,12 +218,12 @@ func TestOlderNodesHiddenValuesAndReferences(t *testing.T) {
 func TestTheTriesOfACallHaveOneIDAndRisingNumbers(t *testing.T) {
 	t.Parallel()
 	names := make(chan string, 3)
-	loseFirst := func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	loseFirst := func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
 		names <- strings.Join(metadata.ValueFromIncomingContext(ctx, "quorus-try"), ",")
 		if len(names) == 1 {
 			return nil, status.Error(codes.Unavailable, "the answer got lost")
 		}
-		return next(ctx, request)
+		return &quorusv1.ApplyWorkflowResponse{}, nil
 	}
 	server, listener := grpc.NewServer(grpc.UnaryInterceptor(loseFirst)), listen(t)
 	quorusv1.RegisterWorkflowServiceServer(server, fakeNode{})

@@ -44,6 +44,12 @@ _LEARN_AFTER_FAILURE = 3.0
 _STARTS = ("/StartRun", "/StartDryRun", "/SignalWithStartRun")
 
 
+class _Try(NamedTuple):
+    method: Method
+    name: str
+    """With it, the cluster refuses a try that arrives after a later one."""
+
+
 class _Health(NamedTuple):
     serves: bool
     cluster: str
@@ -166,7 +172,7 @@ class Transport:
             node, within = rotation.node, min(_TRY_TIMEOUT, tries.time_left)
             try:
                 with _unless_blocked(tries, within):
-                    once = self._try(node, called, request, within, f"{call}.{next(numbers)}")
+                    once = self._try(node, _Try(called, f"{call}.{next(numbers)}"), request, within)
                     answer = await self._unless_silent(rotation, once, within)
             except ApiError as error:
                 if error.code == "RESOURCE_EXHAUSTED":
@@ -200,9 +206,9 @@ class Transport:
         stub = make(called.path, response_deserializer=called.response.FromString)
         return stub(request.SerializeToString(), metadata=tuple(headers.items()), **options)
 
-    async def _try(self, node: Node, called: Method, request: Message, timeout: float, name: str) -> Message:
-        """Make one try. With its name, the cluster refuses it if it arrives after a later try."""
-        call = self._open(node, called, request, {**self._cluster.headers(), "quorus-try": name}, timeout=timeout)
+    async def _try(self, node: Node, one: _Try, request: Message, timeout: float) -> Message:
+        headers = {**self._cluster.headers(), "quorus-try": one.name}
+        call = self._open(node, one.method, request, headers, timeout=timeout)
         try:
             answer = await call
         except grpc.RpcError as error:

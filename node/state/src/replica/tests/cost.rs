@@ -149,9 +149,9 @@ fn cost(runs: u128, steps: usize) -> [(usize, usize); 2] {
 #[test]
 fn a_decision_costs_the_same_in_a_large_run_and_among_many_runs() {
     let small = cost(1, 3);
-    // Three writes: history, head and step. No reads with a filled cache, and four after a
-    // restart: mark, epoch, head and step.
-    assert_eq!(small, [(0, 3), (4, 3)]);
+    // Three writes: history, head and step. No reads with a filled cache, and five after a
+    // restart: mark, needed revision, epoch, head and step.
+    assert_eq!(small, [(0, 3), (5, 3)]);
     assert_eq!(cost(20, 40), small, "many runs");
     let [(reads, writes), after_restart] = cost(1, 3000);
     assert!(reads <= 1, "a run too large for the cache is read where it is touched, not as a whole");
