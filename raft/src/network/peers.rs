@@ -139,6 +139,11 @@ impl Peers {
         });
     }
 
+    /// Lets the next request to a node open a new connection.
+    pub fn reconnect(&self, node: NodeId) {
+        self.forget(node, Lane::Requests);
+    }
+
     /// True if a node is alive, but this one can't call it.
     pub fn is_cut_off(&self, node: NodeId) -> bool {
         self.cut_off.borrow().contains(&node)

@@ -5,7 +5,11 @@
 //! election. But if other nodes are better off than this one, it is not ready at once, and sends its workers and
 //! watchers away.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorus_node_base::observe::{Check, names};
 use quorus_node_service::ServiceContext;
@@ -27,6 +31,8 @@ const SENT_AWAY_FOR: Duration = Duration::from_secs(2);
 const SENT_AWAY_EVERY: Duration = Duration::from_secs(10);
 /// A leader hands over after it has had broken links for this long. By then, it has the reports of all other nodes.
 const BROKEN_FOR: Duration = Duration::from_millis(1_500);
+/// The connection for requests to a node is replaced if its probes fail for this long while Raft reaches that node.
+const STALLED_FOR: Duration = Duration::from_secs(2);
 
 const NO_MAJORITY: &str = "no shard has a leader that a majority follows: a majority of the nodes is down, or this one is cut off";
 
@@ -113,9 +119,21 @@ struct Links {
     unlinked: BTreeSet<NodeId>,
     /// Since when this node has had broken links, or when it last handed over because of them.
     broken_since: Option<Instant>,
+    /// Since when nodes have answered Raft but no probes, or when their connection was last replaced because of that.
+    stalled_since: BTreeMap<NodeId, Instant>,
 }
 
 impl Links {
+    /// Takes the nodes that are stalled now. Returns those that need a new connection.
+    fn note_stalled(&mut self, stalled: &[NodeId]) -> Vec<NodeId> {
+        let now = Instant::now();
+        self.stalled_since.retain(|node, _| stalled.contains(node));
+        let is_due = |node: &NodeId| now - *self.stalled_since.entry(*node).or_insert(now) >= STALLED_FOR;
+        let due: Vec<NodeId> = stalled.iter().copied().filter(is_due).collect();
+        self.stalled_since.extend(due.iter().map(|node| (*node, now)));
+        due
+    }
+
     /// Returns the nodes that are alive, but that this one can't call.
     fn look(&mut self, context: &Arc<ServiceContext>, check: &Check) -> BTreeSet<NodeId> {
         let ServiceContext { node_id: me, host, liveness, .. } = &**context;
@@ -127,6 +145,14 @@ impl Links {
         let silent = contacts.iter().filter(|(_, contact)| contact.silent_for >= silence_max).map(|(node, _)| *node);
         let before = std::mem::replace(&mut self.unlinked, silent.collect());
         self.unlinked.difference(&before).for_each(|node| context.dispatcher.unlink(*node));
+
+        // A connection that still delivers in the other direction sends no keep-alive, and would look open until leases are lost.
+        let heard = contacts.iter().filter(|(_, contact)| contact.silent_for < silence_max).map(|(node, _)| *node);
+        for node in self.note_stalled(&heard.filter(|node| liveness.silent_since(*node).is_some()).collect::<Vec<_>>()) {
+            tracing::debug!(node, "the node answers Raft, but no probes; connecting again");
+            context.peers.reconnect(node);
+            context.gateway.relink(node);
+        }
 
         let reach = liveness.reach(*me, host);
         let missed = reach.missed_by(*me);
@@ -152,5 +178,21 @@ impl Links {
             );
         }
         missed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_connection_that_stays_stalled_is_replaced() {
+        let mut links = Links::default();
+        let mut due = Vec::new();
+        for stalled in [&[2, 3][..], &[2], &[2, 3], &[2, 3], &[2]] {
+            due.push(links.note_stalled(stalled));
+            tokio::time::advance(STALLED_FOR / 2).await;
+        }
+        assert_eq!(due, [vec![], vec![], vec![2], vec![], vec![2]]);
     }
 }
