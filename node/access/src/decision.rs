@@ -79,9 +79,7 @@ fn denied(caller: &Caller, permission: Permission, place: Where<'_>) -> Status {
 
 /// Builds the error for a caller of an internal method that is not a node.
 pub(super) fn no_node() -> Status {
-    let message = "only nodes of this cluster may call this method, and the caller has not shown the certificate of one. \
-                   `quorus trust status` lists the nodes with a certificate";
-    not_accepted(message.to_owned())
+    errors::no_node()
 }
 
 /// Builds the error for a credential that is not accepted. The message says what to do.

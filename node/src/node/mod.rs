@@ -138,6 +138,7 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
     let server = node.start_server(listener, &http).await?;
     let shards = tokio::select! {
         shards = node.open_groups() => shards?,
+        never = node.send_workers_away() => match never {},
         () = node.has_left() => return Err(node.folder.removed().into()),
         fault = node.disk_failed() => return Err(fault),
         () = node.shutdown.cancelled() => return Ok(()),
@@ -150,6 +151,7 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
     };
     tokio::select! {
         () = ready => {}
+        never = node.send_workers_away() => match never {},
         // A removed node never learns who leads its shards, so this branch ends the wait. The node stops below.
         () = node.has_left() => {}
         fault = node.disk_failed() => return Err(fault),

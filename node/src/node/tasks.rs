@@ -133,6 +133,15 @@ impl Node {
         self.shutdown.run_until_cancelled(Box::pin(keys.start(self.draining.clone()))).await;
     }
 
+    /// Sends workers to other nodes from time to time. A node that starts while it is cut off would keep them without tasks.
+    pub(super) async fn send_workers_away(&self) -> std::convert::Infallible {
+        const EVERY: std::time::Duration = std::time::Duration::from_secs(5);
+        loop {
+            tokio::time::sleep(EVERY).await;
+            self.context.gateway.drain();
+        }
+    }
+
     /// Says that the node is ready. Until the guard is dropped, a task takes this back while no shard has a leader.
     pub(super) async fn report_ready(&self, server: &Running, shards: usize) -> DropGuard {
         self.readiness.set_replicas(OwnReplicas::of(&self.context));

@@ -372,12 +372,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_removed_sends_its_clients_to_other_nodes() {
-        let answer = errors::node_removed(4).into_http::<()>();
-        let refusal = Status::from_header_map(answer.headers()).unwrap();
-        assert_eq!(refusal.code(), tonic::Code::Unauthenticated);
-        let passed_on = errors::of_other_node(refusal);
-        assert_eq!((passed_on.code(), errors::reason_of(&passed_on).as_deref()), (tonic::Code::Unavailable, Some(reason::DRAINING)));
+    fn a_node_whose_certificate_is_refused_sends_its_clients_to_other_nodes() {
+        for refusal in [errors::node_removed(4), errors::no_node()] {
+            let answer = refusal.into_http::<()>();
+            let refusal = Status::from_header_map(answer.headers()).unwrap();
+            assert_eq!(refusal.code(), tonic::Code::Unauthenticated);
+            let passed_on = errors::of_other_node(refusal);
+            assert_eq!((passed_on.code(), errors::reason_of(&passed_on).as_deref()), (tonic::Code::Unavailable, Some(reason::DRAINING)));
+        }
     }
 
     #[test]

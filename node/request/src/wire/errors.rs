@@ -366,12 +366,28 @@ pub fn node_removed(node: u64) -> Status {
     status
 }
 
+/// The same for a refusal that is meant for a node whose certificate is not known.
+const NO_NODE: &str = "quorus-no-node";
+
+/// Builds the error for a caller of an internal method that is not a node.
+pub fn no_node() -> Status {
+    let message = "only nodes of this cluster may call this method, and the caller has not shown the certificate of one. \
+                   `quorus trust status` lists the nodes with a certificate";
+    let mut status = status(Code::Unauthenticated, reason::NOT_LOGGED_IN, message);
+    status.metadata_mut().insert(NO_NODE, 1.into());
+    status
+}
+
 /// The error to pass on after a call to another node has failed. The answer of that node stays as it is, with two
 /// exceptions that clients would take for a final refusal. A broken connection, which the transport reports with any
 /// code, becomes OUTCOME_UNKNOWN. The refusal of this node's own certificate becomes DRAINING.
 pub fn of_other_node(status: Status) -> Status {
     if status.metadata().contains_key(NODE_REMOVED) {
         let message = "this node was removed from the cluster; use another one";
+        return retry_later(Code::Unavailable, reason::DRAINING, message, Duration::from_millis(100));
+    }
+    if status.metadata().contains_key(NO_NODE) {
+        let message = "another node does not accept the certificate of this one; use another node, and see `quorus trust status`";
         return retry_later(Code::Unavailable, reason::DRAINING, message, Duration::from_millis(100));
     }
     // A status without a source may be of the transport, too: the answer ended early, or an older node passed it on.

@@ -175,3 +175,21 @@ async fn a_try_that_arrives_after_a_later_one_undoes_nothing() {
         assert_eq!(apply(&client, &newer).await, revision, "the newer version stays");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_without_the_others_sends_its_workers_away() {
+    use futures::{StreamExt as _, stream};
+    use v1::{work_request, work_response, worker_service_client::WorkerServiceClient};
+    let mut cluster = Cluster::start(2).await;
+    (1..=2).for_each(|node| cluster.kill(node));
+    cluster.restart(1);
+    let register = v1::Register { worker: "w".into(), queues: vec!["default".into()], capacity: 1, ..Default::default() };
+    let first = v1::WorkRequest { message: Some(work_request::Message::Register(register)) };
+    let mut answers = eventually("the node takes the worker", || async {
+        let mut workers = WorkerServiceClient::connect(cluster.endpoint_of(1)).await.ok()?;
+        Some(workers.work(stream::iter([first.clone()]).chain(stream::pending())).await.ok()?.into_inner())
+    })
+    .await;
+    let sent_away = async { while !matches!(answers.message().await.unwrap().unwrap().message, Some(work_response::Message::Drain(_))) {} };
+    tokio::time::timeout(LONG, sent_away).await.expect("the worker is kept");
+}

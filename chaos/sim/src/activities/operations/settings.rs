@@ -20,6 +20,7 @@ use tonic::Code;
 use super::{await_fault, expect};
 use crate::{
     activities::{Activity, Caller, Driver, definition, document, workflow},
+    gate,
     scene::Scene,
     story::Story,
     world::service,
@@ -157,12 +158,14 @@ impl Round<'_> {
         self.repeated.store(false, Ordering::Relaxed);
         let faults = || self.caller.story.look(|told| told.faults.len());
         let (began, faults_before) = (Instant::now(), faults());
+        let was_under_fault = self.caller.story.look(|told| gate::is_under_fault(&told.faults));
         let mut is_in_doubt = !self.caller.story.look(|told| told.has_newest_format);
         loop {
             match call().await {
                 Ok(answer) => {
                     // A node, too, sends a request again if it loses the leader.
-                    let was_interrupted = faults() > faults_before || began.elapsed() >= self.caller.scene.raft.election_min;
+                    let was_interrupted =
+                        was_under_fault || faults() > faults_before || began.elapsed() >= self.caller.scene.raft.election_min;
                     let is_repeated = was_interrupted || self.repeated.load(Ordering::Relaxed);
                     return Ok((answer, Sent { is_repeated, may_return: is_repeated && is_in_doubt }));
                 }
