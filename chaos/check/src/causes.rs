@@ -114,6 +114,13 @@ impl<'j, 'e> Lease<'j, 'e> {
         (has_stopped || ends.any(|window| window.from_us <= ended_us && is_in_time(window))).then_some(cause)
     }
 
+    /// By when a record with this time was committed. During an outage, a leader decides long before that.
+    pub(super) fn committed_by(&self, decided_us: i64) -> i64 {
+        let slack_us = self.joined.clock.slack_us;
+        let around = self.outages().into_iter().filter(|(from_us, _)| *from_us <= decided_us + slack_us);
+        around.map(|(_, to_us)| to_us).fold(decided_us, i64::max)
+    }
+
     /// The periods in which faults may have kept the holder from the leader.
     fn cuts(&self) -> Vec<Period> {
         let windows = &self.joined.windows;

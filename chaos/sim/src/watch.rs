@@ -1,5 +1,5 @@
 //! Checks during a run that replicas with the same applied index have the same state, that each shard on a disk has one replica,
-//! and that no entry is applied before it is synced.
+//! and that no entry is applied before it is synced. Also measures when groups commit nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use quorus_check::record::Probe;
 use quorus_raft::disk::{Disk, Table};
 
 use crate::{features::splits, harvest, world::World};
@@ -15,6 +16,8 @@ use crate::{features::splits, harvest, world::World};
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How often the latest entries are looked at. An entry that was not synced in time is synced with the next one.
 const SYNCS_EVERY: Duration = Duration::from_millis(250);
+/// How often the groups' progress is looked at.
+const COMMITS_EVERY: Duration = Duration::from_millis(250);
 
 /// Compares the replicas from time to time.
 #[derive(Default)]
@@ -26,6 +29,9 @@ pub(super) struct Watch {
     differing: BTreeSet<u32>,
     /// What was reported about the owners of shards.
     told_owners: BTreeSet<String>,
+    next_commits: Duration,
+    /// For each group whose leader waits for a commit: the index of that entry, and since when it waits.
+    waiting: BTreeMap<u32, (u64, Duration)>,
 }
 
 impl Watch {
@@ -36,6 +42,10 @@ impl Watch {
             let unsynced = unsynced_entry(world)?;
             self.next_syncs = if unsynced.is_some() { Duration::MAX } else { world.elapsed() + SYNCS_EVERY };
             unsynced.into_iter().for_each(|what| world.story.find(format!("I14: {what}")));
+        }
+        if world.elapsed() >= self.next_commits {
+            self.next_commits = world.elapsed() + COMMITS_EVERY;
+            self.measure_commits(world)?;
         }
         if world.elapsed() < self.next {
             return Ok(());
@@ -51,6 +61,28 @@ impl Watch {
                 if states.collect::<anyhow::Result<Vec<_>>>()?.windows(2).any(|two| two[0] != two[1]) && self.differing.insert(shard) {
                     world.story.find(format!("agreed: the nodes {machines:?} have different states of shard {shard} at index {index}"));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records how long entries of leaders wait for their commit. A group whose disks hang still answers reads.
+    fn measure_commits(&mut self, world: &World) -> anyhow::Result<()> {
+        let (now, us) = (world.elapsed(), |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        for shards in world.story.look(|told| told.groups.clone()) {
+            let Some(&group) = shards.first() else { continue };
+            let next = harvest::furthest_index(world, group)? + 1;
+            let key = [&group.to_be_bytes()[..], &next.to_be_bytes()].concat();
+            let has_it = |machine: u64| matches!(world.disk(machine).get(Table::Log, &key), Ok(Some(_)));
+            // A deposed leader may have entries that nobody waits for.
+            let waits = world.inhabited().any(|machine| has_it(machine.number)) && world.leaders().get(&group).copied().is_some_and(has_it);
+            if let Some((_, since)) = self.waiting.get(&group).copied().filter(|(index, _)| *index != next || !waits) {
+                self.waiting.remove(&group);
+                let probe = Probe { shards, sent_us: us(since), ended_us: us(now - COMMITS_EVERY), answered: true };
+                world.story.change(|told| told.probes.extend((probe.ended_us > probe.sent_us).then_some(probe)));
+            }
+            if waits {
+                self.waiting.entry(group).or_insert((next, now));
             }
         }
         Ok(())

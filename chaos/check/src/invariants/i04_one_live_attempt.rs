@@ -105,7 +105,11 @@ fn by_itself(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView
     let late = execution.last_deed_us() > lost_at + joined.clock.slack_us;
     findings.expect_or_excuse(
         !late,
-        || cause_of_late_work(joined, view, execution),
+        || {
+            let renewed_until = Lease::of(joined, run, attempt).committed_by(joined.clock.at_us(ended)) + joined.granted_lease_us();
+            let was_renewed = attempt.outcome() != "abandoned" && execution.last_deed_us() <= renewed_until + joined.clock.slack_us;
+            cause_of_late_work(joined, view, execution).or(was_renewed.then_some("its end was committed after an outage of its shard"))
+        },
         || {
             Counterexample::new(run.name(), "a worker went on after its lease was over")
                 .step(step)

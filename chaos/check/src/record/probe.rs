@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// One linearizable read, with all its tries.
+/// One linearizable read, with all its tries. Or, in a simulation, the wait of one entry for its commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     /// The shard that was read, and those that are known to be in its Raft group.

@@ -183,7 +183,14 @@ async fn a_node_that_starts_without_the_others_sends_its_workers_away() {
     let mut cluster = Cluster::start(2).await;
     (1..=2).for_each(|node| cluster.kill(node));
     cluster.restart(1);
-    let register = v1::Register { worker: "w".into(), queues: vec!["default".into()], capacity: 1, ..Default::default() };
+    let register = v1::RegisterWorker {
+        name: "w".into(),
+        incarnation: "i".into(),
+        session: 1,
+        queues: vec!["default".into()],
+        capacity: 1,
+        ..Default::default()
+    };
     let first = v1::WorkRequest { message: Some(work_request::Message::Register(register)) };
     let mut answers = eventually("the node takes the worker", || async {
         let mut workers = WorkerServiceClient::connect(cluster.endpoint_of(1)).await.ok()?;
