@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::{await_fault, expect};
 use crate::{
     activities::{Activity, Asked, Caller, Driver, shape, start_request, step, workflow},
-    features::Feature,
+    features::{Feature, restore},
     scene::Scene,
     story::Story,
 };
@@ -121,7 +121,8 @@ impl Runs {
             }
             return Err(TaskError::failed("Planned", "the first attempt fails").nothing_done());
         }
-        if self.checkpointed.lock().contains(&task.run_uid) {
+        // A restore may go back to a time before the checkpoint.
+        if self.checkpointed.lock().contains(&task.run_uid) && !restore::has_begun() {
             let is_kept = context.last_checkpoint::<String>().as_ref() == Some(&task.run_id);
             expect(&self.story, is_kept, format_args!("the acknowledged checkpoint of {} is lost", task.run_id));
         }
