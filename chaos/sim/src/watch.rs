@@ -74,7 +74,7 @@ impl Watch {
             let next = harvest::furthest_index(world, group)? + 1;
             let key = [&group.to_be_bytes()[..], &next.to_be_bytes()].concat();
             let has_it = |machine: u64| matches!(world.disk(machine).get(Table::Log, &key), Ok(Some(_)));
-            // A deposed leader may have entries that nobody waits for.
+            // Only the log of the current leader counts. A former leader may have entries that are never committed.
             let waits = world.inhabited().any(|machine| has_it(machine.number)) && world.leaders().get(&group).copied().is_some_and(has_it);
             if let Some((_, since)) = self.waiting.get(&group).copied().filter(|(index, _)| *index != next || !waits) {
                 self.waiting.remove(&group);

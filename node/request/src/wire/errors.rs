@@ -366,7 +366,7 @@ pub fn node_removed(node: u64) -> Status {
     status
 }
 
-/// The same for a refusal that is meant for a node whose certificate is not known.
+/// The header of a refusal that is meant for a node whose certificate is not accepted, and not for its client.
 const NO_NODE: &str = "quorus-no-node";
 
 /// Builds the error for a caller of an internal method that is not a node.
