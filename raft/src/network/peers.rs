@@ -11,6 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     Code, Status,
     transport::{Channel, Endpoint, Uri},
@@ -76,11 +77,19 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 #[derive(quorus_macros::SendSync)]
 pub struct Peers {
     net: Arc<dyn Net>,
-    channels: Mutex<BTreeMap<(NodeId, Lane), (String, Channel)>>,
+    channels: Mutex<BTreeMap<(NodeId, Lane), Cached>>,
     cluster: OnceLock<Uri>,
     /// When the log last said that something else answers at the address of a node.
     warned: Mutex<BTreeMap<NodeId, Instant>>,
     cut_off: watch::Sender<BTreeSet<NodeId>>,
+}
+
+/// The channel of a lane.
+struct Cached {
+    address: String,
+    channel: Channel,
+    /// Is cancelled when the channel leaves the cache.
+    replaced: DropGuard,
 }
 
 impl Peers {
@@ -108,6 +117,15 @@ impl Peers {
     /// If the address is not known, or not valid.
     pub fn channel(&self, node: NodeId) -> Result<Channel, NoAddress> {
         self.lane(node, Lane::Requests)
+    }
+
+    /// Like [`Self::channel`], with a token that is cancelled when another channel takes its place. A stream without an end
+    /// must then be opened again: its connection may be stalled, and the probes only test the new one.
+    ///
+    /// # Errors
+    /// If the address is not known, or not valid.
+    pub fn channel_for_stream(&self, node: NodeId) -> Result<(Channel, CancellationToken), NoAddress> {
+        self.with_cached(node, Lane::Requests, |cached| (cached.channel.clone(), cached.replaced.token().clone()))
     }
 
     /// A channel to whatever node is at an address. `None` if the address is not valid.
@@ -203,16 +221,19 @@ impl Peers {
     }
 
     pub(crate) fn lane(&self, node: NodeId, lane: Lane) -> Result<Channel, NoAddress> {
+        self.with_cached(node, lane, |cached| cached.channel.clone())
+    }
+
+    fn with_cached<T>(&self, node: NodeId, lane: Lane, read: impl FnOnce(&Cached) -> T) -> Result<T, NoAddress> {
         let address = self.net.address(node).ok_or(NoAddress { node })?;
         let mut channels = self.channels.lock();
-        if let Some((known, channel)) = channels.get(&(node, lane))
-            && *known == address
-        {
-            return Ok(channel.clone());
+        if let Some(cached) = channels.get(&(node, lane)).filter(|cached| cached.address == address) {
+            return Ok(read(cached));
         }
-        let channel = self.connect(node, &address, lane)?;
-        channels.insert((node, lane), (address, channel.clone()));
-        Ok(channel)
+        let cached = Cached { channel: self.connect(node, &address, lane)?, address, replaced: CancellationToken::new().drop_guard() };
+        let result = read(&cached);
+        channels.insert((node, lane), cached);
+        Ok(result)
     }
 
     /// Removes the channel of a lane from the cache, so that the next use opens a new connection.
@@ -236,4 +257,41 @@ fn endpoint(address: &str) -> Option<Endpoint> {
             .keep_alive_timeout(Duration::from_secs(3))
             .keep_alive_while_idle(true),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Moving(Mutex<u16>);
+
+    impl Net for Moving {
+        fn address(&self, _node: NodeId) -> Option<String> {
+            Some(format!("127.0.0.1:{}", self.0.lock()))
+        }
+
+        fn is_silent(&self, _node: NodeId) {
+            *self.0.lock() += 1;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_learns_of_each_replacement_of_its_channel() {
+        let replacements: [fn(&Peers); 4] = [
+            |peers| peers.is_silent(2),
+            |peers| peers.reconnect(2),
+            |peers| peers.set_cut_off(&[2].into()),
+            |peers| peers.reached_another(2, "there", "node 3 answers"),
+        ];
+        let peers = Peers::new(Arc::new(Moving(Mutex::new(1))));
+        for replace in replacements {
+            let (_, replaced) = peers.channel_for_stream(2).unwrap();
+            peers.channel(2).unwrap();
+            peers.reconnect(3);
+            assert!(!replaced.is_cancelled());
+            replace(&peers);
+            peers.channel(2).unwrap();
+            assert!(replaced.is_cancelled());
+        }
+    }
 }

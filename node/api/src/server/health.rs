@@ -151,7 +151,6 @@ impl Links {
         for node in self.note_stalled(&heard.filter(|node| liveness.silent_since(*node).is_some()).collect::<Vec<_>>()) {
             tracing::debug!(node, "the node answers Raft, but no probes; connecting again");
             context.peers.reconnect(node);
-            context.gateway.relink(node);
         }
 
         let reach = liveness.reach(*me, host);
@@ -159,7 +158,6 @@ impl Links {
         metrics::gauge!(names::UNREACHABLE_NODES).set(missed.len() as f64);
         if missed != self.missed {
             context.peers.set_cut_off(&missed);
-            missed.difference(&self.missed).for_each(|node| context.gateway.relink(*node));
             match missed.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ") {
                 nodes if nodes.is_empty() => check.pass(),
                 nodes => check.warn(format!("this node can't reach {nodes}")),

@@ -21,6 +21,7 @@ use quorus_tasks::{Tasks, Vital};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 
 use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines, slot_gauges::SlotGauges};
 
@@ -143,7 +144,7 @@ impl Gateway {
     }
 
     /// Gives up the link to a node that does not answer, and opens a new one. The credits of that node are free at once.
-    pub fn relink(&self, node: u64) {
+    fn relink(&self, node: u64) {
         if let Some(link) = self.links.lock().get(&node) {
             link.cancel();
         }
@@ -208,9 +209,13 @@ impl Gateway {
     async fn link_to(&self, node: u64, peers: Arc<Peers>) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
-            let given_up = CancellationToken::new();
-            self.links.lock().insert(node, given_up.clone());
-            if let Some(Err(error)) = given_up.run_until_cancelled(self.link_once(node, &peers, &mut backoff)).await {
+            let link = async {
+                let (channel, replaced) = peers.channel_for_stream(node)?;
+                let given_up = replaced.child_token();
+                self.links.lock().insert(node, given_up.clone());
+                given_up.run_until_cancelled(self.link_once(node, channel, &mut backoff)).await.unwrap_or(Ok(()))
+            };
+            if let Err(error) = link.await {
                 tracing::debug!(node, %error, "the gateway can't link to the node's dispatcher");
             }
             self.registry.lock().link_down(node);
@@ -218,8 +223,8 @@ impl Gateway {
         }
     }
 
-    async fn link_once(&self, node: u64, peers: &Peers, backoff: &mut Backoff) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let mut client = DispatchServiceClient::new(peers.channel(node)?)
+    async fn link_once(&self, node: u64, channel: Channel, backoff: &mut Backoff) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let mut client = DispatchServiceClient::new(channel)
             .max_decoding_message_size(quorus_node_request::wire::TASK_BYTES_MAX)
             .max_encoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX);
         let (requests, receiver) = mpsc::unbounded_channel();
