@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// One linearizable read, with all its tries. Or, in a simulation, the wait of one entry for its commit.
+/// One linearizable read, with all its tries. Or a write: a start in a game day, the wait of one entry for its commit in a simulation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// The shard that was read, and those that are known to be in its Raft group.
+    /// The shard that was asked, and those that are known to be in its Raft group.
     pub shards: Vec<u32>,
     /// When the first try was sent.
     pub sent_us: u64,
