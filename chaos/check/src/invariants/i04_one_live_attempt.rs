@@ -168,7 +168,7 @@ mod tests {
 
     use crate::{
         record::Evidence,
-        testing::{Scene, assert_only, each_event, remove_event},
+        testing::{Scene, assert_only, each_event, event, remove_event, result},
     };
 
     /// A worker is lost after 31 seconds; then another attempt succeeds. A fault of `fault` is
@@ -264,6 +264,23 @@ mod tests {
         let mut cut_off = abandoned(Some("worker-1"));
         cut_off.faults.iter_mut().for_each(|fault| fault.kind = "worker-cut".to_owned());
         assert_only(&late(cut_off), &["I4"]);
+    }
+
+    #[test]
+    fn work_after_a_timeout_is_excused_for_one_lease_after_the_outage_that_delayed_its_commit() {
+        let violated = |outage_of: u32, works_ms: u64| {
+            let mut scene = Scene::new();
+            let run = scene.start("r", "w");
+            scene.lease(&run, "a");
+            scene.fault("disk-hangs", "node-1", 18_000);
+            scene.outage(outage_of, 18_000);
+            scene.push(&run, event(EventType::AttemptEnded).step("a").attempt(1).outcome("timed_out"));
+            let mut evidence = scene.evidence();
+            let begin = evidence.ledger[0].clone();
+            evidence.ledger.push(LedgerEntry { event: LedgerEvent::Effect, mono_us: begin.mono_us + works_ms * 1000, ..begin });
+            result(&evidence, "I4").violated
+        };
+        assert_eq!([violated(1, 55_000), violated(1, 62_000), violated(2, 55_000), violated(2, 35_000)], [0, 1, 1, 0]);
     }
 
     #[test]

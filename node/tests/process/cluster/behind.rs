@@ -169,6 +169,10 @@ async fn a_try_that_arrives_after_a_later_one_undoes_nothing() {
         let old =
             v1::ApplyWorkflowRequest { definition: Some(v1::apply_workflow_request::Definition::Source(source)), ..Default::default() };
         let newer = document("Workflow", "waits", "steps: [{id: other, set: 1}]");
+        if node == 2 {
+            // A repeated try also counts if it changes nothing.
+            apply(&client, &waiting_workflow()).await;
+        }
         WorkflowServiceClient::new(other).apply_workflow(named(&format!("apply{node}.1"), old.clone())).await.unwrap();
         let revision = apply(&client, &newer).await;
         WorkflowServiceClient::new(channel).apply_workflow(named(&format!("apply{node}.0"), old)).await.unwrap_err();
