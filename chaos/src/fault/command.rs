@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
+use quorus_chaos_base::{random::Rng, view::View};
 use quorus_check::record::figure;
 
 use super::{
@@ -15,7 +16,7 @@ use super::{
     order::Order,
     overload::sustained::Sustained,
     probes::Question,
-    select::EXAMPLES,
+    select::{EXAMPLES, Known, Selector},
 };
 use crate::stage::{Target, target::TargetArgs};
 
@@ -130,10 +131,15 @@ pub async fn fault(args: FaultArgs) -> anyhow::Result<ExitCode> {
             Ok(figures) => anstream::println!("{}", serde_json::to_string(&figures)?),
             Err(error) => return Ok(failed(&error)),
         },
-        FaultAction::Make { order, target, wait, measure } => {
+        FaultAction::Make { mut order, target, wait, measure } => {
             let mut remote = target.remote().await?;
             let meter = match measure {
-                Some(measure) => Some(Meter::start(&target, &measured_nodes(&order, &target)?, measure.starts_per_second).await?),
+                Some(measure) => {
+                    let nodes = target.nodes()?;
+                    let all = nodes.iter().map(|(node, _)| *node).collect();
+                    let known = Known { all, leaders: View::take(nodes).await.leaders(), ..Known::default() };
+                    Some(Meter::start(&target, &measured_nodes(&mut order, &known)?, measure.starts_per_second).await?)
+                }
                 None => None,
             };
             let made = match remote.make(&order).await {
@@ -163,17 +169,21 @@ pub async fn fault(args: FaultArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The nodes whose shards are measured: those that the order names by number. A join affects the shards of all nodes.
-fn measured_nodes(order: &Order, target: &TargetArgs) -> anyhow::Result<Vec<u64>> {
+/// The nodes whose shards are measured. A join affects the shards of all nodes. The measurement begins before the fault,
+/// so a leader is chosen here, and the order gets its number.
+fn measured_nodes(order: &mut Order, known: &Known) -> anyhow::Result<Vec<u64>> {
     if order.kind == FaultName::Join.as_str() {
-        return Ok(target.nodes()?.into_iter().map(|(node, _)| node).collect());
+        return Ok(known.all.clone());
     }
-    Ok(numbers(order))
-}
-
-/// The targets that an order names by their numbers.
-fn numbers(order: &Order) -> Vec<u64> {
-    order.target.iter().flat_map(|text| text.split(',')).filter_map(|number| number.trim().parse().ok()).collect()
+    match order.target.as_deref().map(str::parse) {
+        Some(Ok(Selector::These(nodes))) => Ok(nodes),
+        Some(Ok(leader @ Selector::Leader(_))) => {
+            let nodes = leader.choose(known, &mut Rng::new(order.seed))?;
+            order.target = nodes.first().map(u64::to_string);
+            Ok(nodes)
+        }
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Runs `heal`.
@@ -338,7 +348,7 @@ fn command_of(kind: &'static Kind) -> Command {
         .arg(flag("allow-majority", "Allow more targets than a minority of the nodes"))
         .arg(flag("wait", "Return when it is over, and undo it if this command is interrupted"))
         .arg(
-            flag("measure", "Measure elections, copies of shards, and for how long shards of the nodes in --node NUMBER don't answer")
+            flag("measure", "Measure elections, copies of shards, and for how long shards of --node NUMBER or leader don't answer")
                 .requires("wait"),
         )
         .arg(
@@ -424,7 +434,7 @@ mod tests {
         assert_eq!(order.target.as_deref(), Some("eu"));
         let line = ["fault", "drain", "--node", "2,3", "--wait", "--measure", "--starts-per-second", "50"];
         let FaultAction::Make { order, measure, .. } = Line::try_parse_from(line).unwrap().args.action else { panic!("not a fault") };
-        assert_eq!((numbers(&order), measure), (vec![2, 3], Some(Measure { starts_per_second: 50 })));
+        assert_eq!((order.target.as_deref(), measure), (Some("2,3"), Some(Measure { starts_per_second: 50 })));
         let line = ["fault", "overload", "--times", "2,5", "--for", "15s", "--judge"];
         let FaultAction::Sustain { order, sustained, .. } = Line::try_parse_from(line).unwrap().args.action else { panic!("a burst") };
         assert_eq!((order.for_ms, sustained), (Some(15_000), Sustained { times: vec![2, 5], judge: true }));
@@ -477,6 +487,17 @@ mod tests {
         assert_eq!(duration("1h 30m"), Ok(Duration::from_secs(5400)));
         for wrong in ["5", "s", "", "99999999999999999999s", "18446744073709551615m"] {
             assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_fault_hits_the_nodes_that_are_measured() {
+        let known = Known { all: vec![1, 2, 3], leaders: [(0, 1), (1, 2)].into(), ..Known::default() };
+        for (named, nodes, hit) in [("leader", vec![2], "2"), ("leader:0", vec![1], "1"), ("node-2,3", vec![2, 3], "node-2,3")] {
+            let line = Line::try_parse_from(["fault", "pause", "--node", named, "--wait", "--measure"]).unwrap();
+            let FaultAction::Make { mut order, .. } = line.args.action else { panic!("not a fault") };
+            assert_eq!(measured_nodes(&mut order, &known).unwrap(), nodes);
+            assert_eq!(order.target.as_deref(), Some(hit));
         }
     }
 }
