@@ -116,9 +116,19 @@ impl<'j, 'e> Lease<'j, 'e> {
 
     /// By when a record with this time was committed. During an outage, a leader decides long before that.
     pub(super) fn committed_by(&self, decided_us: i64) -> i64 {
-        let slack_us = self.joined.clock.slack_us;
-        let around = self.outages().into_iter().filter(|(from_us, _)| *from_us <= decided_us + slack_us);
-        around.map(|(_, to_us)| to_us).fold(decided_us, i64::max)
+        let mut waits = self.waits();
+        waits.sort_unstable();
+        // After a probe without an answer, the outage goes on with the next probe.
+        let (mut committed_us, mut unanswered_us) = (decided_us, decided_us);
+        for ((from_us, to_us), answered) in waits {
+            if from_us <= unanswered_us + self.joined.clock.slack_us {
+                committed_us = committed_us.max(to_us);
+                if !answered {
+                    unanswered_us = unanswered_us.max(to_us);
+                }
+            }
+        }
+        committed_us
     }
 
     /// The periods in which faults may have kept the holder from the leader.
@@ -147,14 +157,19 @@ impl<'j, 'e> Lease<'j, 'e> {
 
     /// The periods in which probes waited for the shard for longer than a worker waits for the answer to a heartbeat.
     fn outages(&self) -> Vec<Period> {
+        self.waits().into_iter().map(|(period, _)| period).collect()
+    }
+
+    /// The outages, each with whether its probe got an answer in the end.
+    fn waits(&self) -> Vec<(Period, bool)> {
         let probes = self.joined.evidence.probes.iter().filter(|probe| probe.shards.contains(&self.shard));
         let waits = probes.filter_map(|probe| {
             let (sent_us, ended_us) = (signed(probe.sent_us), signed(probe.ended_us));
             // A client gives up before its timeout if there is no time for another try.
             let ended_us = if probe.answered { ended_us } else { ended_us.max(sent_us + self.joined.lease_us() / 5) };
-            (ended_us - sent_us > self.joined.lease_us() / 12).then_some((sent_us, ended_us))
+            (ended_us - sent_us > self.joined.lease_us() / 12).then_some(((sent_us, ended_us), probe.answered))
         });
-        waits.filter(|(from_us, to_us)| nodes_were_hit(self.joined, *from_us, *to_us)).collect()
+        waits.filter(|((from_us, to_us), _)| nodes_were_hit(self.joined, *from_us, *to_us)).collect()
     }
 
     /// True if the periods cover half a `lease` within the life of one renewal, which is a third longer than `lease`.
