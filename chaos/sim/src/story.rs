@@ -146,6 +146,14 @@ impl Story {
         self.0.lock().faults.push(fault);
     }
 
+    /// Records that a fault which has begun is over now.
+    pub(super) fn heal(&self, id: u64) {
+        let begun = self.look(|told| told.faults.iter().find(|fault| fault.id == id).cloned());
+        if let Some(begun) = begun {
+            self.fault(Fault { phase: FaultPhase::Healed, at_us: now_us(), led_shards: Vec::new(), note: String::new(), ..begun });
+        }
+    }
+
     /// Records a violation that was found while the simulation runs.
     pub(super) fn find(&self, what: String) {
         self.note(&what);

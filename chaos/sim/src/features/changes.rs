@@ -104,12 +104,12 @@ impl Changes {
         !self.drained.is_empty()
     }
 
-    /// Ends a change.
-    pub(crate) fn end(&mut self, world: &World, fault: u64) {
+    /// Ends a change. Returns false for a drain, which lasts until the cluster has accepted the operator's `undrain`.
+    pub(crate) fn end(&mut self, world: &World, fault: u64) -> bool {
         self.crashes.remove(&fault);
-        if let Some(node) = self.drained.remove(&fault) {
-            world.orders.give(Order { node, change: NodeChange::Undrain, until: None });
-        }
+        let Some(node) = self.drained.remove(&fault) else { return true };
+        world.orders.give(Order { node, change: NodeChange::Undrain, until: None, heals: Some(fault) });
+        false
     }
 
     /// Copies the disks, and lets nodes die while replicas move.
@@ -152,7 +152,7 @@ impl Changes {
 fn order(world: &World, planned: &Planned, machine: u64, change: NodeChange) -> Result<(NodeId, String), String> {
     let node = world.machines[&machine].node().ok_or("it has not joined yet")?;
     let until = Some(world.elapsed() + planned.lasts);
-    world.orders.give(Order { node, change, until });
+    world.orders.give(Order { node, change, until, heals: None });
     Ok((node, net::host(machine)))
 }
 

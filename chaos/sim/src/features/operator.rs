@@ -51,6 +51,8 @@ pub(crate) struct Order {
     pub(crate) change: NodeChange,
     /// Simulated time at which the operator gives up. None if never.
     pub(crate) until: Option<Duration>,
+    /// The fault that is over once the order is carried out.
+    pub(crate) heals: Option<u64>,
 }
 
 impl Orders {
@@ -105,7 +107,7 @@ pub(crate) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
 }
 
 async fn carry_out(client: Client, order: Order, story: Story) {
-    let Order { node, change, until } = order;
+    let Order { node, change, until, heals } = order;
     let name = format!("operator: {} of node {node}", change.as_str_name());
     let reason = "the simulation asks for it".to_owned();
     let request = ChangeNodeRequest { node_id: node, change: change.into(), reason, ..ChangeNodeRequest::default() };
@@ -127,8 +129,11 @@ async fn carry_out(client: Client, order: Order, story: Story) {
             story.note(format_args!("{name}: {answer}"));
         }
         if ends || until.is_some_and(|until| story::now() >= until) {
-            return;
+            break;
         }
         tokio::time::sleep(LOOK_EVERY).await;
+    }
+    if let Some(fault) = heals {
+        story.heal(fault);
     }
 }

@@ -141,7 +141,9 @@ impl Nemesis {
         let Some(fault) = self.in_force.remove(&id) else { return };
         world.links.clear(id);
         world.apply_links();
-        self.changes.end(world, id);
+        if !self.changes.end(world, id) {
+            return;
+        }
         for host in &fault.down {
             world.bring_back(host);
         }
