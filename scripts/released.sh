@@ -32,7 +32,7 @@ build() { # build COMMIT: prints the folder
         trap "git worktree remove --force '$source'" EXIT
         # Builds with the current scripts, but with the version of RocksDB that the release uses. The
         # release profile makes the programs comparable: `quorus bench --quorusd` measures them, too.
-        cp scripts/cargo scripts/rocksdb.sh "$source/scripts/"
+        cp scripts/{cargo,debug-rustc.sh,rocksdb.sh} "$source/scripts/"
         (
             export CARGO_TARGET_DIR=$target
             cd "$source"
