@@ -95,13 +95,24 @@ pub(super) fn furthest_index(world: &World, shard: u32) -> anyhow::Result<u64> {
 
 /// The replica that leads a group, as far as its replicas know. Those of group 0 have the numbers of their nodes.
 pub(super) fn elected(world: &World, group: GroupId) -> Option<ReplicaId> {
+    last_election(world, group).map(|(_, replica)| replica)
+}
+
+/// True if the elected leader of a group has not opened its first shard yet. One with a wrong clock never does.
+pub(super) fn is_unopened(world: &World, group: GroupId) -> bool {
+    let epochs = world.inhabited().filter_map(|machine| ShardStore::new(machine.disk(), group).epoch().ok()?);
+    last_election(world, group).map(|(term, _)| term) > epochs.map(|epoch| epoch.term).max()
+}
+
+/// The highest term with a leader, and that leader.
+fn last_election(world: &World, group: GroupId) -> Option<(u64, ReplicaId)> {
     let vote = |machine: &Machine| {
         // Key: `[group u32][kind u8]`. Value: `[format 1][term u64][replica u64][is elected u8]`.
         let vote = machine.disk().get(Table::Meta, &[&group.to_be_bytes()[..], &[1]].concat()).ok()??;
         let is_elected = vote.last() == Some(&1);
         number(&vote, 1).zip(number(&vote, 9)).filter(|_| is_elected)
     };
-    world.inhabited().filter_map(vote).max().map(|(_, replica)| replica)
+    world.inhabited().filter_map(vote).max()
 }
 
 /// The replicas of a Raft group, from what a replica has stored with its last applied entry.

@@ -1,5 +1,5 @@
 //! Checks during a run that replicas with the same applied index have the same state, that each shard on a disk has one replica,
-//! and that no entry is applied before it is synced. Also measures when groups commit nothing.
+//! and that no entry is applied before it is synced. Also measures the outages in which groups still answer reads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,6 +32,8 @@ pub(super) struct Watch {
     next_commits: Duration,
     /// For each group whose leader waits for a commit: the index of that entry, and since when it waits.
     waiting: BTreeMap<u32, (u64, Duration)>,
+    /// For each group whose leader has not opened it: since when.
+    unopened: BTreeMap<u32, Duration>,
 }
 
 impl Watch {
@@ -46,6 +48,7 @@ impl Watch {
         if world.elapsed() >= self.next_commits {
             self.next_commits = world.elapsed() + COMMITS_EVERY;
             self.measure_commits(world)?;
+            self.measure_openings(world);
         }
         if world.elapsed() < self.next {
             return Ok(());
@@ -68,7 +71,6 @@ impl Watch {
 
     /// Records how long entries of leaders wait for their commit. A group whose disks hang still answers reads.
     fn measure_commits(&mut self, world: &World) -> anyhow::Result<()> {
-        let (now, us) = (world.elapsed(), |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         for shards in world.story.look(|told| told.groups.clone()) {
             let Some(&group) = shards.first() else { continue };
             let next = harvest::furthest_index(world, group)? + 1;
@@ -78,15 +80,33 @@ impl Watch {
             let waits = world.inhabited().any(|machine| has_it(machine.number)) && world.leaders().get(&group).copied().is_some_and(has_it);
             if let Some((_, since)) = self.waiting.get(&group).copied().filter(|(index, _)| *index != next || !waits) {
                 self.waiting.remove(&group);
-                let probe = Probe { shards, sent_us: us(since), ended_us: us(now - COMMITS_EVERY), answered: true };
-                world.story.change(|told| told.probes.extend((probe.ended_us > probe.sent_us).then_some(probe)));
+                record_outage(world, shards, since);
             }
             if waits {
-                self.waiting.entry(group).or_insert((next, now));
+                self.waiting.entry(group).or_insert((next, world.elapsed()));
             }
         }
         Ok(())
     }
+
+    /// Records how long elected leaders need to open their groups. Until then they answer reads, but renew no lease.
+    fn measure_openings(&mut self, world: &World) {
+        for shards in world.story.look(|told| told.groups.clone()) {
+            let Some(&group) = shards.first() else { continue };
+            if harvest::is_unopened(world, group) {
+                self.unopened.entry(group).or_insert(world.elapsed());
+            } else if let Some(since) = self.unopened.remove(&group) {
+                record_outage(world, shards, since);
+            }
+        }
+    }
+}
+
+/// Records an outage that lasted until the previous look.
+fn record_outage(world: &World, shards: Vec<u32>, since: Duration) {
+    let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    let probe = Probe { shards, sent_us: us(since), ended_us: us(world.elapsed() - COMMITS_EVERY), answered: true };
+    world.story.change(|told| told.probes.extend((probe.ended_us > probe.sent_us).then_some(probe)));
 }
 
 /// Names an entry that a replica has applied, although a loss of power would leave it on less than two disks.
