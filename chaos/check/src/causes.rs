@@ -114,23 +114,6 @@ impl<'j, 'e> Lease<'j, 'e> {
         (has_stopped || ends.any(|window| window.from_us <= ended_us && is_in_time(window))).then_some(cause)
     }
 
-    /// By when a record with this time was committed. During an outage, a leader decides long before that.
-    pub(super) fn committed_by(&self, decided_us: i64) -> i64 {
-        let mut waits = self.waits();
-        waits.sort_unstable();
-        // After a probe without an answer, the outage goes on with the next probe.
-        let (mut committed_us, mut unanswered_us) = (decided_us, decided_us);
-        for ((from_us, to_us), answered) in waits {
-            if from_us <= unanswered_us + self.joined.clock.slack_us {
-                committed_us = committed_us.max(to_us);
-                if !answered {
-                    unanswered_us = unanswered_us.max(to_us);
-                }
-            }
-        }
-        committed_us
-    }
-
     /// The periods in which faults may have kept the holder from the leader.
     fn cuts(&self) -> Vec<Period> {
         let windows = &self.joined.windows;
@@ -157,19 +140,7 @@ impl<'j, 'e> Lease<'j, 'e> {
 
     /// The periods in which probes waited for the shard for longer than a worker waits for the answer to a heartbeat.
     fn outages(&self) -> Vec<Period> {
-        self.waits().into_iter().map(|(period, _)| period).collect()
-    }
-
-    /// The outages, each with whether its probe got an answer in the end.
-    fn waits(&self) -> Vec<(Period, bool)> {
-        let probes = self.joined.evidence.probes.iter().filter(|probe| probe.shards.contains(&self.shard));
-        let waits = probes.filter_map(|probe| {
-            let (sent_us, ended_us) = (signed(probe.sent_us), signed(probe.ended_us));
-            // A client gives up before its timeout if there is no time for another try.
-            let ended_us = if probe.answered { ended_us } else { ended_us.max(sent_us + self.joined.lease_us() / 5) };
-            (ended_us - sent_us > self.joined.lease_us() / 12).then_some(((sent_us, ended_us), probe.answered))
-        });
-        waits.filter(|((from_us, to_us), _)| nodes_were_hit(self.joined, *from_us, *to_us)).collect()
+        waits(self.joined, self.shard).into_iter().map(|(period, _)| period).collect()
     }
 
     /// True if the periods cover half a `lease` within the life of one renewal, which is a third longer than `lease`.
@@ -188,6 +159,35 @@ impl<'j, 'e> Lease<'j, 'e> {
             covered_us >= lease_us / 2
         })
     }
+}
+
+/// By when a record of a shard with this time was committed. During an outage, a leader decides long before that.
+pub(super) fn committed_by(joined: &Joined<'_>, shard: u32, decided_us: i64) -> i64 {
+    let mut waits = waits(joined, shard);
+    waits.sort_unstable();
+    // After a probe without an answer, the outage goes on with the next probe.
+    let (mut committed_us, mut unanswered_us) = (decided_us, decided_us);
+    for ((from_us, to_us), answered) in waits {
+        if from_us <= unanswered_us + joined.clock.slack_us {
+            committed_us = committed_us.max(to_us);
+            if !answered {
+                unanswered_us = unanswered_us.max(to_us);
+            }
+        }
+    }
+    committed_us
+}
+
+/// The outages of a shard, each with whether its probe got an answer in the end.
+fn waits(joined: &Joined<'_>, shard: u32) -> Vec<(Period, bool)> {
+    let probes = joined.evidence.probes.iter().filter(|probe| probe.shards.contains(&shard));
+    let waits = probes.filter_map(|probe| {
+        let (sent_us, ended_us) = (signed(probe.sent_us), signed(probe.ended_us));
+        // A client gives up before its timeout if there is no time for another try.
+        let ended_us = if probe.answered { ended_us } else { ended_us.max(sent_us + joined.lease_us() / 5) };
+        (ended_us - sent_us > joined.lease_us() / 12).then_some(((sent_us, ended_us), probe.answered))
+    });
+    waits.filter(|((from_us, to_us), _)| nodes_were_hit(joined, *from_us, *to_us)).collect()
 }
 
 fn harms_nodes(window: &Window<'_>) -> bool {

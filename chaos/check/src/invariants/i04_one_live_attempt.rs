@@ -19,7 +19,7 @@
 use quorus_proto::v1::EventType;
 
 use crate::{
-    causes::Lease,
+    causes::{Lease, committed_by},
     findings::{Findings, Invariant},
     joined::{Attempt, Execution, Joined, RunView, StepView},
     verdict::Counterexample,
@@ -106,7 +106,7 @@ fn by_itself(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView
     findings.expect_or_excuse(
         !late,
         || {
-            let renewed_until = Lease::of(joined, run, attempt).committed_by(joined.clock.at_us(ended)) + joined.granted_lease_us();
+            let renewed_until = committed_by(joined, run.shard, joined.clock.at_us(ended)) + joined.granted_lease_us();
             let was_renewed = attempt.outcome() != "abandoned" && execution.last_deed_us() <= renewed_until + joined.clock.slack_us;
             cause_of_late_work(joined, view, execution).or(was_renewed.then_some("its end was committed after an outage of its shard"))
         },
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn work_after_a_timeout_is_excused_for_one_lease_after_the_outage_that_delayed_its_commit() {
-        let violated = |outage_of: u32, works_ms: u64| {
+        let violated = |outage_of: u32, is_answered: bool, works_ms: u64| {
             let mut scene = Scene::new();
             let run = scene.start("r", "w");
             scene.lease(&run, "a");
@@ -276,11 +276,14 @@ mod tests {
             scene.outage(outage_of, 18_000);
             scene.push(&run, event(EventType::AttemptEnded).step("a").attempt(1).outcome("timed_out"));
             let mut evidence = scene.evidence();
+            evidence.probes.iter_mut().for_each(|probe| probe.answered = is_answered);
             let begin = evidence.ledger[0].clone();
             evidence.ledger.push(LedgerEntry { event: LedgerEvent::Effect, mono_us: begin.mono_us + works_ms * 1000, ..begin });
             result(&evidence, "I4").violated
         };
-        assert_eq!([violated(1, 55_000), violated(1, 62_000), violated(2, 55_000), violated(2, 35_000)], [0, 1, 1, 0]);
+        assert_eq!([violated(1, false, 55_000), violated(1, false, 62_000)], [0, 1]);
+        assert_eq!([violated(2, false, 35_000), violated(2, false, 55_000)], [0, 1], "another shard's outage delays no commit");
+        assert_eq!([violated(1, true, 44_000), violated(1, true, 55_000)], [0, 1], "the first answer ends the outage");
     }
 
     #[test]

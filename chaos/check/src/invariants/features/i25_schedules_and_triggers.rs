@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::i24_keys_and_limits::{active, at_most, met_fault};
 use crate::{
+    causes::committed_by,
     findings::{Findings, Invariant},
     joined::{Joined, RunView},
     record::automation::{Firing, Schedule, Span, Trigger},
@@ -27,6 +28,8 @@ pub(crate) const INVARIANT: Invariant =
 
 /// A call that its client has given up can take effect after the next call.
 const LATE_TRY: &str = "the outcome of a call to pause or resume was unknown";
+/// A run is active until its end is committed. The time in its history is that of the decision.
+const LATE_END: &str = "a measured outage delayed the end of the earlier run";
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for schedule in &joined.evidence.automation.schedules {
@@ -175,19 +178,27 @@ impl<'j, 'e> Judged<'j, 'e> {
     fn reason(&self, firing: &Firing, findings: &mut Findings) {
         let schedule = self.schedule;
         let (overlap, decided) = (schedule.overlap.as_str(), self.around(firing.decided_ms));
+        let is_for_overlap = matches!(
+            (firing.reason.as_str(), overlap, firing.cause.as_str()),
+            ("overlap", "skip", "time" | "manual") | ("buffer_full", "buffer_one", "time" | "manual")
+        );
         for time in schedule.times_of(firing) {
             let at = self.around(time);
             let pause = schedule.pauses.iter().rfind(|(pause, _)| pause.from_us <= at.to_us);
             let is_true = match (firing.reason.as_str(), firing.cause.as_str()) {
                 ("paused", "time") => pause.is_some_and(|(_, resume)| at.from_us <= resume.to_us),
                 ("missed", "time") => firing.decided_ms - time > schedule.catch_up_ms,
-                ("overlap", "time" | "manual") => overlap == "skip" && self.was_busy(decided),
-                ("buffer_full", "time" | "manual") => overlap == "buffer_one" && self.was_busy(decided),
+                _ if is_for_overlap => self.was_busy(decided, |_, ended_us| ended_us),
                 ("superseded", "time" | "manual") => overlap.ends_with("_other") && self.regular().last() != Some(firing),
                 ("cancelled", "backfill") => schedule.cancelled_ms.contains(&time),
                 _ => false,
             };
-            let excuse = || (firing.reason == "paused" && self.may_be_repeated(pause?.0)).then_some(LATE_TRY);
+            let excuse = || {
+                if is_for_overlap && firing.status == "skipped" {
+                    return self.was_busy(decided, |shard, ended_us| committed_by(self.joined, shard, ended_us)).then_some(LATE_END);
+                }
+                (firing.reason == "paused" && self.may_be_repeated(pause?.0)).then_some(LATE_TRY)
+            };
             findings.expect_or_excuse(firing.status == "skipped" && is_true, excuse, || {
                 Counterexample::new("", format!("the time {time} has no run, and no true reason: {firing:?}"))
                     .with(self.joined.faults_between(at.from_us, decided.to_us))
@@ -195,11 +206,13 @@ impl<'j, 'e> Judged<'j, 'e> {
         }
     }
 
-    /// True if a firing may have waited, been starting, or had an active run at this time.
-    fn was_busy(&self, at: Span) -> bool {
+    /// True if a firing may have waited, been starting, or had an active run at this time. `known_us` gets the shard of a run and
+    /// the time of its end, and returns from when others could know of that end.
+    fn was_busy(&self, at: Span, known_us: impl Fn(u32, i64) -> i64) -> bool {
         self.regular().filter(|other| self.around(other.decided_ms).from_us <= at.to_us).any(|other| {
             let Some(run) = self.run_of(other) else { return false };
-            run.of_type(EventType::RunEnded).next().is_none_or(|end| self.around(wall_ms(end).max(other.started_ms)).to_us >= at.from_us)
+            let Some(end) = run.of_type(EventType::RunEnded).next() else { return true };
+            known_us(run.shard, self.around(wall_ms(end).max(other.started_ms)).to_us) >= at.from_us
         })
     }
 }
@@ -276,6 +289,21 @@ mod tests {
             let found = result(&evidence, "I25").violations;
             assert!(found.iter().any(|one| one.summary.contains(expected)), "{expected}: {found:?}");
         }
+    }
+
+    #[test]
+    fn a_skip_for_a_run_that_has_ended_needs_an_outage_of_its_shard_until_then() {
+        let violated = |outage_of: u32, lasts_ms: u64| {
+            let mut scene = Scene::new();
+            scene.pass(20_000);
+            scene.fault("isolate", "node-1", lasts_ms);
+            scene.outage(outage_of, lasts_ms);
+            let Evidence { faults, probes, .. } = scene.evidence();
+            let mut evidence = Evidence { faults, probes, ..scheduled() };
+            evidence.automation.schedules[0].firings[2].reason = "overlap".to_owned();
+            result(&evidence, "I25").violated
+        };
+        assert_eq!([violated(1, 12_000), violated(1, 6_000), violated(2, 12_000)], [0, 1, 1]);
     }
 
     #[test]
