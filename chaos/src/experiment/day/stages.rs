@@ -214,8 +214,8 @@ impl Day {
             let healed_us = self.heal(cluster, outcome).await;
             let cluster = &cluster.with_present_nodes();
             if let Some(workload) = workload {
-                let interrupted = self.stops.method.is_cancelled();
                 let in_time = self.finish_workload(workload, outcome).await;
+                let interrupted = self.stops.method.is_cancelled();
                 let at_rest = self.wait_for_the_end(cluster, in_time, outcome).await;
                 // Without the clients' operations, every run would look as if it had not been
                 // requested.
@@ -323,12 +323,16 @@ impl Day {
         let load = &self.experiment.game_day.workload;
         let patience = Duration::from_secs(self.experiment.game_day.end_within_seconds + load.runs / load.rate.max(1));
         self.show.part("waiting for the workload's end");
-        if self.stops.method.is_cancelled() {
+        drop(workload.stdin.take());
+        let ended = async {
+            if let Some(ended) = self.stops.method.run_until_cancelled(workload.wait()).await {
+                return ended;
+            }
             // After this request the workload writes its evidence and ends.
             self.ask_to_end(&workload);
-        }
-        drop(workload.stdin.take());
-        match timeout(patience, workload.wait()).await {
+            workload.wait().await
+        };
+        match timeout(patience, ended).await {
             Ok(Ok(status)) if status.success() => self.show.good("the workload has ended"),
             Ok(Ok(status)) => outcome.harness_errors.push(format!("the workload ended with {status}; see workload.log")),
             Ok(Err(error)) => outcome.harness_errors.push(format!("waiting for the workload: {error}")),

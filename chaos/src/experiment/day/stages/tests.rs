@@ -11,7 +11,8 @@ echo "$*" >> "$LOG"
 case "$1 $2" in
 "cluster up") echo '{"nodes": [{"id": 1, "grpc": "127.0.0.1:7401"}]}' > "$4/stage.json"; echo '{"at_us": 3}' > "$4/nemesis.jsonl"; echo hello > "$4/node-1.log" ;;
 "cluster down") ;;
-workload*) while [ $# -gt 0 ]; do [ "$1" = --results ] && cd "$2"; shift; done; echo '{"mono_us": 1}' > ledger.jsonl; [ -n "$SILENT" ] || echo '{"id": 1}' > history.jsonl ;;
+workload*) while [ $# -gt 0 ]; do [ "$1" = --results ] && cd "$2"; shift; done; echo '{"mono_us": 1}' > ledger.jsonl; [ -n "$SILENT" ] || echo '{"id": 1}' > history.jsonl
+    if [ -n "$ENDLESS" ]; then trap 'exit 0' TERM; cat; touch "$ENDLESS"; while sleep 0.1; do :; done; fi ;;
 "probe capacity") [ -z "$UNMEASURED" ] && echo '{"steps_per_second": 1}' ;;
 "fault panic") echo "thread 'quorusd' panicked at a.rs:1:2:" >> "${4#stage:}/node-1.log" ;;
 "probe runs-ended") [ -z "$MOVING$STUCK" ] || { echo '{"open": 3}'; exit 1; } ;;
@@ -175,6 +176,23 @@ async fn a_day_that_is_stopped_still_heals_and_takes_its_stage_down() {
     assert!(!asked.contains(&"fault kill".to_owned()), "{asked:?}");
     assert!(asked.contains(&"heal --target".to_owned()) && asked.last().map(String::as_str) == Some("cluster down"), "{asked:?}");
     assert!(trial.outcome.harness_errors.iter().any(|error| error.contains("interrupted")), "{:?}", trial.outcome.harness_errors);
+}
+
+#[tokio::test]
+async fn an_interruption_ends_a_workload_that_outlasts_the_faults() {
+    let trial = hold("kill", Target::Private, "2", |day| {
+        let (input_has_ended, stop) = (day.results.file("input-has-ended"), day.stops.method.clone());
+        day.tools.environment.push(("ENDLESS".to_owned(), input_has_ended.display().to_string()));
+        tokio::spawn(async move {
+            while !input_has_ended.exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            stop.cancel();
+        });
+    })
+    .await;
+    assert_eq!(trial.outcome.harness_errors, Vec::<String>::new(), "the workload has ended in time");
+    assert!(!trial.asked().iter().any(|line| line.starts_with("services")), "{:?}", trial.asked());
 }
 
 #[tokio::test]
