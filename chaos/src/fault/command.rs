@@ -182,7 +182,10 @@ fn measured_nodes(order: &mut Order, known: &Known) -> anyhow::Result<Vec<u64>> 
             order.target = nodes.first().map(u64::to_string);
             Ok(nodes)
         }
-        _ => Ok(Vec::new()),
+        _ => {
+            anstream::eprintln!("warning: no gap is measured for this target; to measure it, give --node a number or `leader`");
+            Ok(Vec::new())
+        }
     }
 }
 
