@@ -299,7 +299,8 @@ impl Registrar {
             Some(node) => node,
             None => self.record(MembersChange::AddNode { address, incarnation, labels }).await?,
         };
-        if gets_certificate {
+        // A node that asks again may keep the issuers of the first answer. A new issuer must not sign until it has reported that one.
+        if gets_certificate && !cluster.trust.certified.contains_key(&node) {
             // Other nodes accept connections of the new node only once group 0 lists its certificate. The new
             // node gets the newest key, and signs its certificate with it.
             let newest = trust.as_ref().map_or(FROM_FILES, |bundle| bundle.issuers.iter().map(|issuer| issuer.number).max().unwrap_or(0));

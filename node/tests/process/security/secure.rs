@@ -253,3 +253,25 @@ async fn an_open_cluster_becomes_secure_without_a_stop() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_issuer_waits_for_a_node_that_has_joined_and_has_no_state_yet() {
+    let (mut cluster, _) = Cluster::start_secure(1).await;
+    let (markers, admin, client) = (tempfile::tempdir().unwrap(), cluster.local_admin(), cluster.secure_client());
+    let dies_once_joined = |cluster: &mut Cluster, marker: &str| {
+        cluster.set("QUORUS_CRASH_AT", &format!("joined@{}", markers.path().join(marker).display()));
+    };
+    dies_once_joined(&mut cluster, "first");
+    cluster.begin_to_join(2);
+    assert_eq!(cluster.crashed().await, 2);
+    let issuer = admin.rotate_issuer(v1::RotateIssuerRequest::default()).await.unwrap().issuer;
+    dies_once_joined(&mut cluster, "second");
+    cluster.restart(2);
+    assert_eq!(cluster.crashed().await, 2);
+    let nodes = client.trust().await.unwrap().nodes;
+    assert!(nodes.len() == 2 && nodes.iter().all(|node| node.issuer < issuer), "{nodes:?}");
+
+    cluster.restart(2);
+    cluster.ready().await;
+    eventually("both nodes use the new issuer", || async { (client.trust().await.ok()?.issuers == [issuer]).then_some(()) }).await;
+}
