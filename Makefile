@@ -82,13 +82,13 @@ test-last-release: setup ## The library tests and examples of the last release, 
 	@scripts/last-release.sh $(ONLY)
 
 .PHONY: test-libraries
-test-libraries: setup ## The long checks of the libraries and the HTTP API: default leases, game days with each library's workers
+test-libraries: setup ## The long checks of the libraries and the HTTP API: default leases, proxies, game days with each library's workers
 	$(CARGO) build $(WORKSPACE) --bins
 	@scripts/python.sh install
 	@scripts/typescript.sh test-install
 	@scripts/go.sh install
 	@scripts/go.sh test-install
-	@scripts/conformance.sh pytest --quiet --long
+	@tools=$$(scripts/needs.sh proxies) && PATH=$$PATH:$$tools scripts/conformance.sh pytest --quiet --long
 	@scripts/schemathesis.sh
 	@node/tests/openapi/generated.sh
 	@scripts/gameday.sh libraries

@@ -256,6 +256,10 @@ if ((format >= 6)); then
     until_step once pay leased
     # This changes nothing, so its record has no events.
     quietly runs resume once
+    QUORUS_REGION=far "$programs/quorus-chaos" conformance worker --queue far >"$work/far.log" 2>&1 &
+    children+=($!)
+    until_true "region far is drained" quorus regions drain far --reason "closed for good" --no-wait
+    kill $!
 fi
 
 echo "golden: asks" >&2
@@ -269,6 +273,7 @@ if ((format >= 4)); then
     ask auth list
     ask audit list --changes --since 36500d --object deployer
 fi
+if ((format >= 6)); then ask regions list; fi
 if ((format >= 5)); then
     ask limits describe of-others
     ask runs list --filter search.origin

@@ -4,6 +4,7 @@
 #
 #   scripts/needs.sh remedy NAME    prints how to get NAME, or nothing if this machine has it
 #   scripts/needs.sh install        installs what can be installed (Debian packages only as root)
+#   scripts/needs.sh proxies        the same for the long tests with proxies; prints the folder with grpcurl
 set -euo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -54,6 +55,13 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     esac
 }
 
+install_packages() { # install_packages PACKAGE...
+    (($#)) || return 0
+    echo "needs: installing $*"
+    apt-get update -qq || echo "needs: the package lists could not be refreshed; trying with those that are there" >&2
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+}
+
 install() {
     local packages=()
     has prometheus promtool || packages+=(prometheus)
@@ -69,11 +77,7 @@ install() {
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
-    if ((${#packages[@]})); then
-        echo "needs: installing ${packages[*]}"
-        apt-get update -qq || echo "needs: the package lists could not be refreshed; trying with those that are there" >&2
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
-    fi
+    install_packages ${packages[@]+"${packages[@]}"}
     scripts/nextest.sh >/dev/null
     has actionlint || scripts/conda.sh actionlint actionlint actionlint >/dev/null
     scripts/deny.sh --version >/dev/null
@@ -89,11 +93,22 @@ install() {
     has vault || scripts/vault.sh >/dev/null
 }
 
+proxies() {
+    local packages=()
+    { PATH=$PATH:/usr/sbin has nginx && [[ -f /usr/lib/nginx/modules/ngx_stream_module.so ]]; } || packages+=(nginx-light libnginx-mod-stream)
+    PATH=$PATH:/usr/sbin has haproxy || packages+=(haproxy)
+    has openssl || packages+=(openssl)
+    has mvn javac || packages+=(maven default-jdk-headless)
+    install_packages ${packages[@]+"${packages[@]}"} >&2
+    if has grpcurl; then dirname "$(command -v grpcurl)"; else scripts/conda.sh grpcurl grpcurl grpcurl; fi
+}
+
 case ${1:-} in
 remedy) remedy "$2" ;;
 install) install ;;
+proxies) proxies ;;
 *)
-    echo "usage: scripts/needs.sh remedy NAME | install" >&2
+    echo "usage: scripts/needs.sh remedy NAME | install | proxies" >&2
     exit 2
     ;;
 esac

@@ -32,7 +32,7 @@ type WorkerConfig struct {
 	Queues []string
 	// Concurrency is how many attempts run at a time. Default: 1.
 	Concurrency int
-	// Labels are shown in the list of workers.
+	// Labels are shown in the list of workers, and the selectors of steps match them. The label `region` defaults to Region.
 	Labels map[string]string
 	// ShutdownGrace is how long attempts may continue when the worker stops. Default: 30 s. Negative: not at all.
 	ShutdownGrace time.Duration
@@ -77,6 +77,9 @@ func NewWorker(config WorkerConfig, tasks ...AnyTask) (*Worker, error) {
 	}
 	slices.Sort(queues)
 	labels := map[string]string{"quorus.sdk": "go/" + Version}
+	if region := cluster.nodes.Region(); region != "" {
+		labels["region"] = region
+	}
 	maps.Copy(labels, config.Labels)
 	secrets := &secret.Store{
 		Values: maps.Clone(config.Secrets), Folder: cmp.Or(config.SecretsDir, config.getenv("QUORUS_SECRETS_DIR")), Getenv: config.getenv,

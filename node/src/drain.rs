@@ -1,4 +1,5 @@
-//! While an operator has drained this node, its leaderships and workers go to other nodes.
+//! While an operator has drained this node, its leaderships and workers go to other nodes. While its region is drained, its
+//! leaderships and built-in steps do. Workers stay then: those that name no region are known by that of their node.
 
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ pub(crate) fn start(balancer: Balancer, boot_id: u128, gateway: Gateway, stop: C
     balancer.host.tasks().restartable(Restartable::Drain, &stop, state, |(record, balancer, boot_id, gateway)| {
         Box::pin(async move {
             loop {
-                let drained = record.borrow_and_update().as_ref().is_some_and(|cluster| cluster.is_drained(balancer.me, *boot_id));
+                let cluster = record.borrow_and_update().clone().unwrap_or_default();
+                let is_itself_drained = cluster.is_drained(balancer.me, *boot_id);
+                let drained = is_itself_drained || cluster.is_in_drained_region(balancer.me);
                 gateway.set_obstacle(Obstacle::Drained, drained);
                 if !drained {
                     if record.changed().await.is_err() {
@@ -26,7 +29,9 @@ pub(crate) fn start(balancer: Balancer, boot_id: u128, gateway: Gateway, stop: C
                     continue;
                 }
                 balancer.give_all_away().await;
-                gateway.drain();
+                if is_itself_drained {
+                    gateway.drain();
+                }
                 tokio::time::timeout(AGAIN_AFTER, record.changed()).await.ok();
             }
         })

@@ -67,6 +67,9 @@ pub const REASON_CHARS_MAX: usize = 256;
 /// The label of a worker with the units of its prices, with spaces between them. A run always counts these units.
 pub const PRICES_LABEL: &str = "quorus.prices";
 
+/// The label that names the region of a node or a worker.
+pub const REGION_LABEL: &str = "region";
+
 /// An entry in the metadata of an error's `ErrorInfo`: the message says what to do, although other errors with this reason don't.
 pub const HAS_REMEDY_DETAIL: &str = "has_remedy";
 

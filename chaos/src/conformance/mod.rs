@@ -65,6 +65,8 @@ struct WorkerArgs {
 
 /// Carries out a command. The runtime has several threads, because a task blocks one.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    // The suite reads the warnings of the library.
+    tracing_subscriber::fmt().with_max_level(tracing_subscriber::filter::LevelFilter::WARN).with_writer(io::stderr).with_ansi(false).init();
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     let Err(error) = runtime.block_on(carry_out(args)) else { return Ok(ExitCode::SUCCESS) };
     let Some(Error::Api(refusal)) = error.downcast_ref::<Error>() else { return Err(error) };

@@ -27,7 +27,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use self::{
     automation::{calendars, notifiers, schedules, triggers},
     base::{Failure, Globals, failure, help, latest, namespaces, slips},
-    cluster::{backup, nodes, restore},
+    cluster::{backup, nodes, regions, restore},
     definitions::{apply, diff, import, init, plan, schema, templates, validate, workflows},
     flow::{concurrency, limits, queues, workers},
     objectives::{maintenance, report, slo},
@@ -154,6 +154,9 @@ enum Command {
     /// List, drain, remove and replace the nodes of the cluster
     #[command(subcommand, visible_alias = "node")]
     Nodes(nodes::Command),
+    /// List, switch and drain the regions of the cluster
+    #[command(subcommand, visible_alias = "region")]
+    Regions(regions::Command),
     /// Show and replace the certificates of the nodes
     #[command(subcommand)]
     Trust(trust::Command),
@@ -335,6 +338,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Concurrency(command) => concurrency::run(command, globals).await,
         Command::Cluster(command) => cluster::run(command, globals).await,
         Command::Nodes(command) => nodes::run(command, globals).await,
+        Command::Regions(command) => regions::run(command, globals).await,
         Command::Trust(command) => trust::run(command, globals).await,
         Command::Backup(command) => backup::run(command, globals).await,
         Command::Restore(command) => restore::run(command, globals).await,

@@ -43,6 +43,8 @@ const (
 	MoveReason_MOVE_REASON_BALANCE MoveReason = 5
 	// Another replica of the shard is in the same region, zone or host, and there is room elsewhere.
 	MoveReason_MOVE_REASON_SPREAD MoveReason = 6
+	// Of two regions, the first one lacks the majority of the shard's replicas.
+	MoveReason_MOVE_REASON_MAJORITY MoveReason = 7
 )
 
 // Enum value maps for MoveReason.
@@ -55,6 +57,7 @@ var (
 		4: "MOVE_REASON_MISSING",
 		5: "MOVE_REASON_BALANCE",
 		6: "MOVE_REASON_SPREAD",
+		7: "MOVE_REASON_MAJORITY",
 	}
 	MoveReason_value = map[string]int32{
 		"MOVE_REASON_UNSPECIFIED": 0,
@@ -64,6 +67,7 @@ var (
 		"MOVE_REASON_MISSING":     4,
 		"MOVE_REASON_BALANCE":     5,
 		"MOVE_REASON_SPREAD":      6,
+		"MOVE_REASON_MAJORITY":    7,
 	}
 )
 
@@ -439,6 +443,226 @@ func (x *SetLeaderRegionsResponse) GetUnknown() []string {
 	return nil
 }
 
+// DrainRegionRequest is the request of ClusterService.DrainRegion.
+type DrainRegionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A value of the label `region` of nodes or workers.
+	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	// The reason, which others can read. At most 4,096 characters.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Only says whether it could be done.
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The caller.
+	Principal     *Principal `protobuf:"bytes,4,opt,name=principal,proto3" json:"principal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainRegionRequest) Reset() {
+	*x = DrainRegionRequest{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainRegionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainRegionRequest) ProtoMessage() {}
+
+func (x *DrainRegionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainRegionRequest.ProtoReflect.Descriptor instead.
+func (*DrainRegionRequest) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DrainRegionRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *DrainRegionRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *DrainRegionRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *DrainRegionRequest) GetPrincipal() *Principal {
+	if x != nil {
+		return x.Principal
+	}
+	return nil
+}
+
+// DrainRegionResponse is the answer of ClusterService.DrainRegion.
+type DrainRegionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if it was drained already.
+	Changed       bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainRegionResponse) Reset() {
+	*x = DrainRegionResponse{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainRegionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainRegionResponse) ProtoMessage() {}
+
+func (x *DrainRegionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainRegionResponse.ProtoReflect.Descriptor instead.
+func (*DrainRegionResponse) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DrainRegionResponse) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
+// UndrainRegionRequest is the request of ClusterService.UndrainRegion.
+type UndrainRegionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The drained region.
+	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	// The caller.
+	Principal     *Principal `protobuf:"bytes,2,opt,name=principal,proto3" json:"principal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndrainRegionRequest) Reset() {
+	*x = UndrainRegionRequest{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndrainRegionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndrainRegionRequest) ProtoMessage() {}
+
+func (x *UndrainRegionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndrainRegionRequest.ProtoReflect.Descriptor instead.
+func (*UndrainRegionRequest) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UndrainRegionRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *UndrainRegionRequest) GetPrincipal() *Principal {
+	if x != nil {
+		return x.Principal
+	}
+	return nil
+}
+
+// UndrainRegionResponse is the answer of ClusterService.UndrainRegion.
+type UndrainRegionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if it was not drained.
+	Changed       bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndrainRegionResponse) Reset() {
+	*x = UndrainRegionResponse{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndrainRegionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndrainRegionResponse) ProtoMessage() {}
+
+func (x *UndrainRegionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndrainRegionResponse.ProtoReflect.Descriptor instead.
+func (*UndrainRegionResponse) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *UndrainRegionResponse) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
 // GetClusterStatusRequest is the request of ClusterService.GetClusterStatus.
 type GetClusterStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -448,7 +672,7 @@ type GetClusterStatusRequest struct {
 
 func (x *GetClusterStatusRequest) Reset() {
 	*x = GetClusterStatusRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[2]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +684,7 @@ func (x *GetClusterStatusRequest) String() string {
 func (*GetClusterStatusRequest) ProtoMessage() {}
 
 func (x *GetClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[2]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +697,7 @@ func (x *GetClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 // GetClusterStatusResponse is the answer of ClusterService.GetClusterStatus.
@@ -505,14 +729,20 @@ type GetClusterStatusResponse struct {
 	// How many splits of Raft groups are under way or still to come, because nodes have joined. Replicas are balanced after them.
 	SplitsPending uint32 `protobuf:"varint,14,opt,name=splits_pending,json=splitsPending,proto3" json:"splits_pending,omitempty"`
 	// True if the strict rules for several teams are on.
-	StrictRules   bool `protobuf:"varint,15,opt,name=strict_rules,json=strictRules,proto3" json:"strict_rules,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StrictRules bool `protobuf:"varint,15,opt,name=strict_rules,json=strictRules,proto3" json:"strict_rules,omitempty"`
+	// What the loss of each region and zone would stop now. Empty if the nodes are all in one place, and from nodes before 0.5.0.
+	Losses []*PlaceLoss `protobuf:"bytes,16,rep,name=losses,proto3" json:"losses,omitempty"`
+	// The region that should have the majority of each group: the first leader region of a cluster in exactly two regions. Otherwise empty.
+	MajorityRegion string `protobuf:"bytes,17,opt,name=majority_region,json=majorityRegion,proto3" json:"majority_region,omitempty"`
+	// The drained regions, each with who drained it, when and why.
+	DrainedRegions map[string]*Switched `protobuf:"bytes,18,rep,name=drained_regions,json=drainedRegions,proto3" json:"drained_regions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GetClusterStatusResponse) Reset() {
 	*x = GetClusterStatusResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[3]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +754,7 @@ func (x *GetClusterStatusResponse) String() string {
 func (*GetClusterStatusResponse) ProtoMessage() {}
 
 func (x *GetClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[3]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +767,7 @@ func (x *GetClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetClusterStatusResponse) GetClusterId() string {
@@ -631,6 +861,210 @@ func (x *GetClusterStatusResponse) GetStrictRules() bool {
 	return false
 }
 
+func (x *GetClusterStatusResponse) GetLosses() []*PlaceLoss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *GetClusterStatusResponse) GetMajorityRegion() string {
+	if x != nil {
+		return x.MajorityRegion
+	}
+	return ""
+}
+
+func (x *GetClusterStatusResponse) GetDrainedRegions() map[string]*Switched {
+	if x != nil {
+		return x.DrainedRegions
+	}
+	return nil
+}
+
+// Place is a region, or a zone.
+type Place struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The label `region` of its nodes; empty if they have none.
+	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	// The label `zone` of its nodes; empty for a whole region.
+	Zone          string `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Place) Reset() {
+	*x = Place{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Place) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Place) ProtoMessage() {}
+
+func (x *Place) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Place.ProtoReflect.Descriptor instead.
+func (*Place) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Place) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Place) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+// PlaceLoss says what the loss of a region or a zone would stop.
+type PlaceLoss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The region or zone.
+	Place *Place `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`
+	// True if each group would keep a majority. Silent nodes, hanging disks, damaged replicas and broken links count as lost already.
+	Survived bool `protobuf:"varint,2,opt,name=survived,proto3" json:"survived,omitempty"`
+	// The shards that would have no majority; 0 stands for group 0.
+	StoppedShards []uint32 `protobuf:"varint,3,rep,packed,name=stopped_shards,json=stoppedShards,proto3" json:"stopped_shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlaceLoss) Reset() {
+	*x = PlaceLoss{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlaceLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlaceLoss) ProtoMessage() {}
+
+func (x *PlaceLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlaceLoss.ProtoReflect.Descriptor instead.
+func (*PlaceLoss) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PlaceLoss) GetPlace() *Place {
+	if x != nil {
+		return x.Place
+	}
+	return nil
+}
+
+func (x *PlaceLoss) GetSurvived() bool {
+	if x != nil {
+		return x.Survived
+	}
+	return false
+}
+
+func (x *PlaceLoss) GetStoppedShards() []uint32 {
+	if x != nil {
+		return x.StoppedShards
+	}
+	return nil
+}
+
+// ReplicaLag says how far a replica is behind its leader.
+type ReplicaLag struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node of the replica.
+	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// How many committed entries of the log it has not confirmed.
+	Entries uint64 `protobuf:"varint,2,opt,name=entries,proto3" json:"entries,omitempty"`
+	// The oldest of them is at most this old. Not set if the leader does not know that.
+	Time          *durationpb.Duration `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaLag) Reset() {
+	*x = ReplicaLag{}
+	mi := &file_quorus_v1_cluster_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaLag) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaLag) ProtoMessage() {}
+
+func (x *ReplicaLag) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_cluster_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaLag.ProtoReflect.Descriptor instead.
+func (*ReplicaLag) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReplicaLag) GetNodeId() uint64 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *ReplicaLag) GetEntries() uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *ReplicaLag) GetTime() *durationpb.Duration {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
 // ListNodesRequest is the request of ClusterService.ListNodes.
 type ListNodesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -640,7 +1074,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[4]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +1086,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[4]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +1099,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 // ListNodesResponse is the answer of ClusterService.ListNodes.
@@ -681,7 +1115,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[5]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -693,7 +1127,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[5]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -706,7 +1140,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListNodesResponse) GetNodes() []*ListedNode {
@@ -742,7 +1176,7 @@ type ListedNode struct {
 
 func (x *ListedNode) Reset() {
 	*x = ListedNode{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[6]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -754,7 +1188,7 @@ func (x *ListedNode) String() string {
 func (*ListedNode) ProtoMessage() {}
 
 func (x *ListedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[6]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -767,7 +1201,7 @@ func (x *ListedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedNode.ProtoReflect.Descriptor instead.
 func (*ListedNode) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListedNode) GetNodeId() uint64 {
@@ -830,7 +1264,7 @@ type ReplicaMove struct {
 
 func (x *ReplicaMove) Reset() {
 	*x = ReplicaMove{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[7]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +1276,7 @@ func (x *ReplicaMove) String() string {
 func (*ReplicaMove) ProtoMessage() {}
 
 func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[7]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +1289,7 @@ func (x *ReplicaMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaMove.ProtoReflect.Descriptor instead.
 func (*ReplicaMove) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReplicaMove) GetShard() uint32 {
@@ -933,7 +1367,7 @@ type ChangeNodeRequest struct {
 
 func (x *ChangeNodeRequest) Reset() {
 	*x = ChangeNodeRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[8]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1379,7 @@ func (x *ChangeNodeRequest) String() string {
 func (*ChangeNodeRequest) ProtoMessage() {}
 
 func (x *ChangeNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[8]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1392,7 @@ func (x *ChangeNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeNodeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeNodeRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ChangeNodeRequest) GetNodeId() uint64 {
@@ -1000,14 +1434,16 @@ func (x *ChangeNodeRequest) GetPrincipal() *Principal {
 type ChangeNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if it was so already.
-	Changed       bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	// The regions and zones whose loss is survived now, but not while the drained node is stopped, or after the node has left.
+	Endangered    []*Place `protobuf:"bytes,2,rep,name=endangered,proto3" json:"endangered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeNodeResponse) Reset() {
 	*x = ChangeNodeResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[9]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +1455,7 @@ func (x *ChangeNodeResponse) String() string {
 func (*ChangeNodeResponse) ProtoMessage() {}
 
 func (x *ChangeNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[9]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +1468,7 @@ func (x *ChangeNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeNodeResponse.ProtoReflect.Descriptor instead.
 func (*ChangeNodeResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChangeNodeResponse) GetChanged() bool {
@@ -1040,6 +1476,13 @@ func (x *ChangeNodeResponse) GetChanged() bool {
 		return x.Changed
 	}
 	return false
+}
+
+func (x *ChangeNodeResponse) GetEndangered() []*Place {
+	if x != nil {
+		return x.Endangered
+	}
+	return nil
 }
 
 // FormatStatus tells about the format of stored data.
@@ -1059,7 +1502,7 @@ type FormatStatus struct {
 
 func (x *FormatStatus) Reset() {
 	*x = FormatStatus{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[10]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1514,7 @@ func (x *FormatStatus) String() string {
 func (*FormatStatus) ProtoMessage() {}
 
 func (x *FormatStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[10]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1527,7 @@ func (x *FormatStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatStatus.ProtoReflect.Descriptor instead.
 func (*FormatStatus) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FormatStatus) GetActive() uint32 {
@@ -1130,7 +1573,7 @@ type FormatObstacle struct {
 
 func (x *FormatObstacle) Reset() {
 	*x = FormatObstacle{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[11]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1142,7 +1585,7 @@ func (x *FormatObstacle) String() string {
 func (*FormatObstacle) ProtoMessage() {}
 
 func (x *FormatObstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[11]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1155,7 +1598,7 @@ func (x *FormatObstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatObstacle.ProtoReflect.Descriptor instead.
 func (*FormatObstacle) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FormatObstacle) GetNodeId() uint64 {
@@ -1192,7 +1635,7 @@ type UnverifiedApprovals struct {
 
 func (x *UnverifiedApprovals) Reset() {
 	*x = UnverifiedApprovals{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[12]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1647,7 @@ func (x *UnverifiedApprovals) String() string {
 func (*UnverifiedApprovals) ProtoMessage() {}
 
 func (x *UnverifiedApprovals) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[12]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1660,7 @@ func (x *UnverifiedApprovals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnverifiedApprovals.ProtoReflect.Descriptor instead.
 func (*UnverifiedApprovals) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UnverifiedApprovals) GetAllowed() bool {
@@ -1245,7 +1688,7 @@ type FinalizeFormatRequest struct {
 
 func (x *FinalizeFormatRequest) Reset() {
 	*x = FinalizeFormatRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[13]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1700,7 @@ func (x *FinalizeFormatRequest) String() string {
 func (*FinalizeFormatRequest) ProtoMessage() {}
 
 func (x *FinalizeFormatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[13]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1713,7 @@ func (x *FinalizeFormatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFormatRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeFormatRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FinalizeFormatRequest) GetDryRun() bool {
@@ -1293,7 +1736,7 @@ type FinalizeFormatResponse struct {
 
 func (x *FinalizeFormatResponse) Reset() {
 	*x = FinalizeFormatResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[14]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1748,7 @@ func (x *FinalizeFormatResponse) String() string {
 func (*FinalizeFormatResponse) ProtoMessage() {}
 
 func (x *FinalizeFormatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[14]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1761,7 @@ func (x *FinalizeFormatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeFormatResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeFormatResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FinalizeFormatResponse) GetFormat() uint32 {
@@ -1350,7 +1793,7 @@ type SetUnverifiedApprovalsRequest struct {
 
 func (x *SetUnverifiedApprovalsRequest) Reset() {
 	*x = SetUnverifiedApprovalsRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[15]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1805,7 @@ func (x *SetUnverifiedApprovalsRequest) String() string {
 func (*SetUnverifiedApprovalsRequest) ProtoMessage() {}
 
 func (x *SetUnverifiedApprovalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[15]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1818,7 @@ func (x *SetUnverifiedApprovalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUnverifiedApprovalsRequest.ProtoReflect.Descriptor instead.
 func (*SetUnverifiedApprovalsRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetUnverifiedApprovalsRequest) GetAllow() bool {
@@ -1410,7 +1853,7 @@ type SetUnverifiedApprovalsResponse struct {
 
 func (x *SetUnverifiedApprovalsResponse) Reset() {
 	*x = SetUnverifiedApprovalsResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[16]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1865,7 @@ func (x *SetUnverifiedApprovalsResponse) String() string {
 func (*SetUnverifiedApprovalsResponse) ProtoMessage() {}
 
 func (x *SetUnverifiedApprovalsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[16]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1878,7 @@ func (x *SetUnverifiedApprovalsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUnverifiedApprovalsResponse.ProtoReflect.Descriptor instead.
 func (*SetUnverifiedApprovalsResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetUnverifiedApprovalsResponse) GetChanged() bool {
@@ -1490,7 +1933,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[17]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +1945,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[17]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,7 +1958,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeStatus) GetNodeId() uint64 {
@@ -1660,14 +2103,16 @@ type ShardStatus struct {
 	// Not set by older nodes, where each shard is a group of its own.
 	Group *uint32 `protobuf:"varint,9,opt,name=group,proto3,oneof" json:"group,omitempty"`
 	// True while the group is being split off another one.
-	Splitting     bool `protobuf:"varint,10,opt,name=splitting,proto3" json:"splitting,omitempty"`
+	Splitting bool `protobuf:"varint,10,opt,name=splitting,proto3" json:"splitting,omitempty"`
+	// How far the other replicas are behind the leader. Only in a cluster with exactly two regions, and if the leader answers.
+	Lags          []*ReplicaLag `protobuf:"bytes,11,rep,name=lags,proto3" json:"lags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[18]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +2124,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[18]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +2137,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ShardStatus) GetShard() uint32 {
@@ -1765,6 +2210,13 @@ func (x *ShardStatus) GetSplitting() bool {
 	return false
 }
 
+func (x *ShardStatus) GetLags() []*ReplicaLag {
+	if x != nil {
+		return x.Lags
+	}
+	return nil
+}
+
 // WorkerStatus tells about a worker.
 type WorkerStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1782,7 +2234,7 @@ type WorkerStatus struct {
 
 func (x *WorkerStatus) Reset() {
 	*x = WorkerStatus{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[19]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +2246,7 @@ func (x *WorkerStatus) String() string {
 func (*WorkerStatus) ProtoMessage() {}
 
 func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[19]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +2259,7 @@ func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerStatus.ProtoReflect.Descriptor instead.
 func (*WorkerStatus) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WorkerStatus) GetName() string {
@@ -1851,7 +2303,7 @@ type CompareReplicasRequest struct {
 
 func (x *CompareReplicasRequest) Reset() {
 	*x = CompareReplicasRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[20]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +2315,7 @@ func (x *CompareReplicasRequest) String() string {
 func (*CompareReplicasRequest) ProtoMessage() {}
 
 func (x *CompareReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[20]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +2328,7 @@ func (x *CompareReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReplicasRequest.ProtoReflect.Descriptor instead.
 func (*CompareReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CompareReplicasRequest) GetShard() uint32 {
@@ -1906,7 +2358,7 @@ type CompareReplicasResponse struct {
 
 func (x *CompareReplicasResponse) Reset() {
 	*x = CompareReplicasResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[21]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2370,7 @@ func (x *CompareReplicasResponse) String() string {
 func (*CompareReplicasResponse) ProtoMessage() {}
 
 func (x *CompareReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[21]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2383,7 @@ func (x *CompareReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReplicasResponse.ProtoReflect.Descriptor instead.
 func (*CompareReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CompareReplicasResponse) GetIndex() uint64 {
@@ -1965,7 +2417,7 @@ type ReplicaDigest struct {
 
 func (x *ReplicaDigest) Reset() {
 	*x = ReplicaDigest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[22]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2429,7 @@ func (x *ReplicaDigest) String() string {
 func (*ReplicaDigest) ProtoMessage() {}
 
 func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[22]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2442,7 @@ func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDigest.ProtoReflect.Descriptor instead.
 func (*ReplicaDigest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReplicaDigest) GetNodeId() uint64 {
@@ -2032,7 +2484,7 @@ type GetDiagnosticsRequest struct {
 
 func (x *GetDiagnosticsRequest) Reset() {
 	*x = GetDiagnosticsRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[23]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2496,7 @@ func (x *GetDiagnosticsRequest) String() string {
 func (*GetDiagnosticsRequest) ProtoMessage() {}
 
 func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[23]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2509,7 @@ func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetDiagnosticsRequest) GetNodeId() uint64 {
@@ -2086,7 +2538,7 @@ type GetDiagnosticsResponse struct {
 
 func (x *GetDiagnosticsResponse) Reset() {
 	*x = GetDiagnosticsResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[24]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2098,7 +2550,7 @@ func (x *GetDiagnosticsResponse) String() string {
 func (*GetDiagnosticsResponse) ProtoMessage() {}
 
 func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[24]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2111,7 +2563,7 @@ func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsResponse.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetDiagnosticsResponse) GetStatus() *GetClusterStatusResponse {
@@ -2164,7 +2616,7 @@ type SetStrictRulesRequest struct {
 
 func (x *SetStrictRulesRequest) Reset() {
 	*x = SetStrictRulesRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[25]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2628,7 @@ func (x *SetStrictRulesRequest) String() string {
 func (*SetStrictRulesRequest) ProtoMessage() {}
 
 func (x *SetStrictRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[25]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2641,7 @@ func (x *SetStrictRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStrictRulesRequest.ProtoReflect.Descriptor instead.
 func (*SetStrictRulesRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetStrictRulesRequest) GetStrict() bool {
@@ -2224,7 +2676,7 @@ type SetStrictRulesResponse struct {
 
 func (x *SetStrictRulesResponse) Reset() {
 	*x = SetStrictRulesResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[26]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2688,7 @@ func (x *SetStrictRulesResponse) String() string {
 func (*SetStrictRulesResponse) ProtoMessage() {}
 
 func (x *SetStrictRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[26]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2701,7 @@ func (x *SetStrictRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetStrictRulesResponse.ProtoReflect.Descriptor instead.
 func (*SetStrictRulesResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetStrictRulesResponse) GetChanged() bool {
@@ -2272,7 +2724,7 @@ type StartErasureRequest struct {
 
 func (x *StartErasureRequest) Reset() {
 	*x = StartErasureRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[27]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2284,7 +2736,7 @@ func (x *StartErasureRequest) String() string {
 func (*StartErasureRequest) ProtoMessage() {}
 
 func (x *StartErasureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[27]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2297,7 +2749,7 @@ func (x *StartErasureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartErasureRequest.ProtoReflect.Descriptor instead.
 func (*StartErasureRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StartErasureRequest) GetReason() string {
@@ -2325,7 +2777,7 @@ type StartErasureResponse struct {
 
 func (x *StartErasureResponse) Reset() {
 	*x = StartErasureResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[28]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2789,7 @@ func (x *StartErasureResponse) String() string {
 func (*StartErasureResponse) ProtoMessage() {}
 
 func (x *StartErasureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[28]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2802,7 @@ func (x *StartErasureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartErasureResponse.ProtoReflect.Descriptor instead.
 func (*StartErasureResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StartErasureResponse) GetNodes() []*NodeErasure {
@@ -2369,7 +2821,7 @@ type GetErasureRequest struct {
 
 func (x *GetErasureRequest) Reset() {
 	*x = GetErasureRequest{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[29]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2381,7 +2833,7 @@ func (x *GetErasureRequest) String() string {
 func (*GetErasureRequest) ProtoMessage() {}
 
 func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[29]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2394,7 +2846,7 @@ func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureRequest.ProtoReflect.Descriptor instead.
 func (*GetErasureRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 // GetErasureResponse is the answer of ClusterService.GetErasure.
@@ -2408,7 +2860,7 @@ type GetErasureResponse struct {
 
 func (x *GetErasureResponse) Reset() {
 	*x = GetErasureResponse{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[30]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2872,7 @@ func (x *GetErasureResponse) String() string {
 func (*GetErasureResponse) ProtoMessage() {}
 
 func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[30]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2885,7 @@ func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureResponse.ProtoReflect.Descriptor instead.
 func (*GetErasureResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetErasureResponse) GetNodes() []*NodeErasure {
@@ -2460,7 +2912,7 @@ type NodeErasure struct {
 
 func (x *NodeErasure) Reset() {
 	*x = NodeErasure{}
-	mi := &file_quorus_v1_cluster_proto_msgTypes[31]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2924,7 @@ func (x *NodeErasure) String() string {
 func (*NodeErasure) ProtoMessage() {}
 
 func (x *NodeErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_cluster_proto_msgTypes[31]
+	mi := &file_quorus_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2937,7 @@ func (x *NodeErasure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeErasure.ProtoReflect.Descriptor instead.
 func (*NodeErasure) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_quorus_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeErasure) GetNodeId() uint64 {
@@ -2525,8 +2977,20 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\aregions\x18\x01 \x03(\tR\aregions\"N\n" +
 	"\x18SetLeaderRegionsResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x18\n" +
-	"\aunknown\x18\x02 \x03(\tR\aunknown\"\x19\n" +
-	"\x17GetClusterStatusRequest\"\xdb\x04\n" +
+	"\aunknown\x18\x02 \x03(\tR\aunknown\"\x91\x01\n" +
+	"\x12DrainRegionRequest\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x122\n" +
+	"\tprincipal\x18\x04 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"/\n" +
+	"\x13DrainRegionResponse\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\"b\n" +
+	"\x14UndrainRegionRequest\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x122\n" +
+	"\tprincipal\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"1\n" +
+	"\x15UndrainRegionResponse\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\"\x19\n" +
+	"\x17GetClusterStatusRequest\"\xec\x06\n" +
 	"\x18GetClusterStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -2542,7 +3006,25 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x04held\x18\f \x01(\v2\x13.quorus.v1.SwitchedR\x04held\x12#\n" +
 	"\rnodes_awaited\x18\r \x01(\rR\fnodesAwaited\x12%\n" +
 	"\x0esplits_pending\x18\x0e \x01(\rR\rsplitsPending\x12!\n" +
-	"\fstrict_rules\x18\x0f \x01(\bR\vstrictRules\"\x12\n" +
+	"\fstrict_rules\x18\x0f \x01(\bR\vstrictRules\x12,\n" +
+	"\x06losses\x18\x10 \x03(\v2\x14.quorus.v1.PlaceLossR\x06losses\x12'\n" +
+	"\x0fmajority_region\x18\x11 \x01(\tR\x0emajorityRegion\x12`\n" +
+	"\x0fdrained_regions\x18\x12 \x03(\v27.quorus.v1.GetClusterStatusResponse.DrainedRegionsEntryR\x0edrainedRegions\x1aV\n" +
+	"\x13DrainedRegionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12)\n" +
+	"\x05value\x18\x02 \x01(\v2\x13.quorus.v1.SwitchedR\x05value:\x028\x01\"3\n" +
+	"\x05Place\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12\x12\n" +
+	"\x04zone\x18\x02 \x01(\tR\x04zone\"v\n" +
+	"\tPlaceLoss\x12&\n" +
+	"\x05place\x18\x01 \x01(\v2\x10.quorus.v1.PlaceR\x05place\x12\x1a\n" +
+	"\bsurvived\x18\x02 \x01(\bR\bsurvived\x12%\n" +
+	"\x0estopped_shards\x18\x03 \x03(\rR\rstoppedShards\"n\n" +
+	"\n" +
+	"ReplicaLag\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x18\n" +
+	"\aentries\x18\x02 \x01(\x04R\aentries\x12-\n" +
+	"\x04time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04time\"\x12\n" +
 	"\x10ListNodesRequest\"a\n" +
 	"\x11ListNodesResponse\x12+\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x15.quorus.v1.ListedNodeR\x05nodes\x12\x1f\n" +
@@ -2573,9 +3055,12 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x06change\x18\x02 \x01(\x0e2\x15.quorus.v1.NodeChangeR\x06change\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x122\n" +
-	"\tprincipal\x18\x05 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\".\n" +
+	"\tprincipal\x18\x05 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"`\n" +
 	"\x12ChangeNodeResponse\x12\x18\n" +
-	"\achanged\x18\x01 \x01(\bR\achanged\"\xb1\x01\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\x120\n" +
+	"\n" +
+	"endangered\x18\x02 \x03(\v2\x10.quorus.v1.PlaceR\n" +
+	"endangered\"\xb1\x01\n" +
 	"\fFormatStatus\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\rR\x06active\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\rR\x04next\x127\n" +
@@ -2626,7 +3111,7 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
 	"\v_groups_ledB\x12\n" +
-	"\x10_disk_free_bytes\"\xcd\x02\n" +
+	"\x10_disk_free_bytes\"\xf8\x02\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1f\n" +
 	"\vleader_node\x18\x02 \x01(\x04R\n" +
@@ -2640,7 +3125,8 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"unfitNodes\x12\x19\n" +
 	"\x05group\x18\t \x01(\rH\x00R\x05group\x88\x01\x01\x12\x1c\n" +
 	"\tsplitting\x18\n" +
-	" \x01(\bR\tsplittingB\b\n" +
+	" \x01(\bR\tsplitting\x12)\n" +
+	"\x04lags\x18\v \x03(\v2\x15.quorus.v1.ReplicaLagR\x04lagsB\b\n" +
 	"\x06_group\"l\n" +
 	"\fWorkerStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -2684,7 +3170,7 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.quorus.v1.ErasureStateR\x05state\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12=\n" +
-	"\frequested_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\vrequestedAt*\xbd\x01\n" +
+	"\frequested_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\vrequestedAt*\xd7\x01\n" +
 	"\n" +
 	"MoveReason\x12\x1b\n" +
 	"\x17MOVE_REASON_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -2693,7 +3179,8 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x13MOVE_REASON_DAMAGED\x10\x03\x12\x17\n" +
 	"\x13MOVE_REASON_MISSING\x10\x04\x12\x17\n" +
 	"\x13MOVE_REASON_BALANCE\x10\x05\x12\x16\n" +
-	"\x12MOVE_REASON_SPREAD\x10\x06*\xa0\x01\n" +
+	"\x12MOVE_REASON_SPREAD\x10\x06\x12\x18\n" +
+	"\x14MOVE_REASON_MAJORITY\x10\a*\xa0\x01\n" +
 	"\n" +
 	"NodeChange\x12\x1b\n" +
 	"\x17NODE_CHANGE_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -2719,7 +3206,7 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x15ERASURE_STATE_RUNNING\x10\x01\x12\x16\n" +
 	"\x12ERASURE_STATE_DONE\x10\x02\x12\x18\n" +
 	"\x14ERASURE_STATE_FAILED\x10\x03\x12\x1d\n" +
-	"\x19ERASURE_STATE_UNREACHABLE\x10\x042\xc7\a\n" +
+	"\x19ERASURE_STATE_UNREACHABLE\x10\x042\xe9\b\n" +
 	"\x0eClusterService\x12[\n" +
 	"\x10GetClusterStatus\x12\".quorus.v1.GetClusterStatusRequest\x1a#.quorus.v1.GetClusterStatusResponse\x12F\n" +
 	"\tListNodes\x12\x1b.quorus.v1.ListNodesRequest\x1a\x1c.quorus.v1.ListNodesResponse\x12X\n" +
@@ -2730,7 +3217,9 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\x0eSetStrictRules\x12 .quorus.v1.SetStrictRulesRequest\x1a!.quorus.v1.SetStrictRulesResponse\x12I\n" +
 	"\n" +
 	"ChangeNode\x12\x1c.quorus.v1.ChangeNodeRequest\x1a\x1d.quorus.v1.ChangeNodeResponse\x12[\n" +
-	"\x10SetLeaderRegions\x12\".quorus.v1.SetLeaderRegionsRequest\x1a#.quorus.v1.SetLeaderRegionsResponse\x12O\n" +
+	"\x10SetLeaderRegions\x12\".quorus.v1.SetLeaderRegionsRequest\x1a#.quorus.v1.SetLeaderRegionsResponse\x12L\n" +
+	"\vDrainRegion\x12\x1d.quorus.v1.DrainRegionRequest\x1a\x1e.quorus.v1.DrainRegionResponse\x12R\n" +
+	"\rUndrainRegion\x12\x1f.quorus.v1.UndrainRegionRequest\x1a .quorus.v1.UndrainRegionResponse\x12O\n" +
 	"\fStartErasure\x12\x1e.quorus.v1.StartErasureRequest\x1a\x1f.quorus.v1.StartErasureResponse\x12I\n" +
 	"\n" +
 	"GetErasure\x12\x1c.quorus.v1.GetErasureRequest\x1a\x1d.quorus.v1.GetErasureResponseb\x06proto3"
@@ -2748,7 +3237,7 @@ func file_quorus_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_quorus_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_quorus_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_quorus_v1_cluster_proto_goTypes = []any{
 	(MoveReason)(0),                        // 0: quorus.v1.MoveReason
 	(NodeChange)(0),                        // 1: quorus.v1.NodeChange
@@ -2757,103 +3246,124 @@ var file_quorus_v1_cluster_proto_goTypes = []any{
 	(ErasureState)(0),                      // 4: quorus.v1.ErasureState
 	(*SetLeaderRegionsRequest)(nil),        // 5: quorus.v1.SetLeaderRegionsRequest
 	(*SetLeaderRegionsResponse)(nil),       // 6: quorus.v1.SetLeaderRegionsResponse
-	(*GetClusterStatusRequest)(nil),        // 7: quorus.v1.GetClusterStatusRequest
-	(*GetClusterStatusResponse)(nil),       // 8: quorus.v1.GetClusterStatusResponse
-	(*ListNodesRequest)(nil),               // 9: quorus.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),              // 10: quorus.v1.ListNodesResponse
-	(*ListedNode)(nil),                     // 11: quorus.v1.ListedNode
-	(*ReplicaMove)(nil),                    // 12: quorus.v1.ReplicaMove
-	(*ChangeNodeRequest)(nil),              // 13: quorus.v1.ChangeNodeRequest
-	(*ChangeNodeResponse)(nil),             // 14: quorus.v1.ChangeNodeResponse
-	(*FormatStatus)(nil),                   // 15: quorus.v1.FormatStatus
-	(*FormatObstacle)(nil),                 // 16: quorus.v1.FormatObstacle
-	(*UnverifiedApprovals)(nil),            // 17: quorus.v1.UnverifiedApprovals
-	(*FinalizeFormatRequest)(nil),          // 18: quorus.v1.FinalizeFormatRequest
-	(*FinalizeFormatResponse)(nil),         // 19: quorus.v1.FinalizeFormatResponse
-	(*SetUnverifiedApprovalsRequest)(nil),  // 20: quorus.v1.SetUnverifiedApprovalsRequest
-	(*SetUnverifiedApprovalsResponse)(nil), // 21: quorus.v1.SetUnverifiedApprovalsResponse
-	(*NodeStatus)(nil),                     // 22: quorus.v1.NodeStatus
-	(*ShardStatus)(nil),                    // 23: quorus.v1.ShardStatus
-	(*WorkerStatus)(nil),                   // 24: quorus.v1.WorkerStatus
-	(*CompareReplicasRequest)(nil),         // 25: quorus.v1.CompareReplicasRequest
-	(*CompareReplicasResponse)(nil),        // 26: quorus.v1.CompareReplicasResponse
-	(*ReplicaDigest)(nil),                  // 27: quorus.v1.ReplicaDigest
-	(*GetDiagnosticsRequest)(nil),          // 28: quorus.v1.GetDiagnosticsRequest
-	(*GetDiagnosticsResponse)(nil),         // 29: quorus.v1.GetDiagnosticsResponse
-	(*SetStrictRulesRequest)(nil),          // 30: quorus.v1.SetStrictRulesRequest
-	(*SetStrictRulesResponse)(nil),         // 31: quorus.v1.SetStrictRulesResponse
-	(*StartErasureRequest)(nil),            // 32: quorus.v1.StartErasureRequest
-	(*StartErasureResponse)(nil),           // 33: quorus.v1.StartErasureResponse
-	(*GetErasureRequest)(nil),              // 34: quorus.v1.GetErasureRequest
-	(*GetErasureResponse)(nil),             // 35: quorus.v1.GetErasureResponse
-	(*NodeErasure)(nil),                    // 36: quorus.v1.NodeErasure
-	nil,                                    // 37: quorus.v1.ListedNode.LabelsEntry
-	nil,                                    // 38: quorus.v1.NodeStatus.LabelsEntry
-	(*Switched)(nil),                       // 39: quorus.v1.Switched
-	(*durationpb.Duration)(nil),            // 40: google.protobuf.Duration
-	(*Principal)(nil),                      // 41: quorus.v1.Principal
-	(*timestamppb.Timestamp)(nil),          // 42: google.protobuf.Timestamp
+	(*DrainRegionRequest)(nil),             // 7: quorus.v1.DrainRegionRequest
+	(*DrainRegionResponse)(nil),            // 8: quorus.v1.DrainRegionResponse
+	(*UndrainRegionRequest)(nil),           // 9: quorus.v1.UndrainRegionRequest
+	(*UndrainRegionResponse)(nil),          // 10: quorus.v1.UndrainRegionResponse
+	(*GetClusterStatusRequest)(nil),        // 11: quorus.v1.GetClusterStatusRequest
+	(*GetClusterStatusResponse)(nil),       // 12: quorus.v1.GetClusterStatusResponse
+	(*Place)(nil),                          // 13: quorus.v1.Place
+	(*PlaceLoss)(nil),                      // 14: quorus.v1.PlaceLoss
+	(*ReplicaLag)(nil),                     // 15: quorus.v1.ReplicaLag
+	(*ListNodesRequest)(nil),               // 16: quorus.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),              // 17: quorus.v1.ListNodesResponse
+	(*ListedNode)(nil),                     // 18: quorus.v1.ListedNode
+	(*ReplicaMove)(nil),                    // 19: quorus.v1.ReplicaMove
+	(*ChangeNodeRequest)(nil),              // 20: quorus.v1.ChangeNodeRequest
+	(*ChangeNodeResponse)(nil),             // 21: quorus.v1.ChangeNodeResponse
+	(*FormatStatus)(nil),                   // 22: quorus.v1.FormatStatus
+	(*FormatObstacle)(nil),                 // 23: quorus.v1.FormatObstacle
+	(*UnverifiedApprovals)(nil),            // 24: quorus.v1.UnverifiedApprovals
+	(*FinalizeFormatRequest)(nil),          // 25: quorus.v1.FinalizeFormatRequest
+	(*FinalizeFormatResponse)(nil),         // 26: quorus.v1.FinalizeFormatResponse
+	(*SetUnverifiedApprovalsRequest)(nil),  // 27: quorus.v1.SetUnverifiedApprovalsRequest
+	(*SetUnverifiedApprovalsResponse)(nil), // 28: quorus.v1.SetUnverifiedApprovalsResponse
+	(*NodeStatus)(nil),                     // 29: quorus.v1.NodeStatus
+	(*ShardStatus)(nil),                    // 30: quorus.v1.ShardStatus
+	(*WorkerStatus)(nil),                   // 31: quorus.v1.WorkerStatus
+	(*CompareReplicasRequest)(nil),         // 32: quorus.v1.CompareReplicasRequest
+	(*CompareReplicasResponse)(nil),        // 33: quorus.v1.CompareReplicasResponse
+	(*ReplicaDigest)(nil),                  // 34: quorus.v1.ReplicaDigest
+	(*GetDiagnosticsRequest)(nil),          // 35: quorus.v1.GetDiagnosticsRequest
+	(*GetDiagnosticsResponse)(nil),         // 36: quorus.v1.GetDiagnosticsResponse
+	(*SetStrictRulesRequest)(nil),          // 37: quorus.v1.SetStrictRulesRequest
+	(*SetStrictRulesResponse)(nil),         // 38: quorus.v1.SetStrictRulesResponse
+	(*StartErasureRequest)(nil),            // 39: quorus.v1.StartErasureRequest
+	(*StartErasureResponse)(nil),           // 40: quorus.v1.StartErasureResponse
+	(*GetErasureRequest)(nil),              // 41: quorus.v1.GetErasureRequest
+	(*GetErasureResponse)(nil),             // 42: quorus.v1.GetErasureResponse
+	(*NodeErasure)(nil),                    // 43: quorus.v1.NodeErasure
+	nil,                                    // 44: quorus.v1.GetClusterStatusResponse.DrainedRegionsEntry
+	nil,                                    // 45: quorus.v1.ListedNode.LabelsEntry
+	nil,                                    // 46: quorus.v1.NodeStatus.LabelsEntry
+	(*Principal)(nil),                      // 47: quorus.v1.Principal
+	(*Switched)(nil),                       // 48: quorus.v1.Switched
+	(*durationpb.Duration)(nil),            // 49: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),          // 50: google.protobuf.Timestamp
 }
 var file_quorus_v1_cluster_proto_depIdxs = []int32{
-	22, // 0: quorus.v1.GetClusterStatusResponse.nodes:type_name -> quorus.v1.NodeStatus
-	23, // 1: quorus.v1.GetClusterStatusResponse.shards:type_name -> quorus.v1.ShardStatus
-	24, // 2: quorus.v1.GetClusterStatusResponse.workers:type_name -> quorus.v1.WorkerStatus
-	15, // 3: quorus.v1.GetClusterStatusResponse.format:type_name -> quorus.v1.FormatStatus
-	17, // 4: quorus.v1.GetClusterStatusResponse.unverified_approvals:type_name -> quorus.v1.UnverifiedApprovals
-	12, // 5: quorus.v1.GetClusterStatusResponse.moves:type_name -> quorus.v1.ReplicaMove
-	39, // 6: quorus.v1.GetClusterStatusResponse.held:type_name -> quorus.v1.Switched
-	11, // 7: quorus.v1.ListNodesResponse.nodes:type_name -> quorus.v1.ListedNode
-	37, // 8: quorus.v1.ListedNode.labels:type_name -> quorus.v1.ListedNode.LabelsEntry
-	2,  // 9: quorus.v1.ListedNode.state:type_name -> quorus.v1.NodeState
-	0,  // 10: quorus.v1.ReplicaMove.reason:type_name -> quorus.v1.MoveReason
-	40, // 11: quorus.v1.ReplicaMove.begins_in:type_name -> google.protobuf.Duration
-	1,  // 12: quorus.v1.ChangeNodeRequest.change:type_name -> quorus.v1.NodeChange
-	41, // 13: quorus.v1.ChangeNodeRequest.principal:type_name -> quorus.v1.Principal
-	16, // 14: quorus.v1.FormatStatus.obstacles:type_name -> quorus.v1.FormatObstacle
-	40, // 15: quorus.v1.FormatStatus.activates_in:type_name -> google.protobuf.Duration
-	39, // 16: quorus.v1.UnverifiedApprovals.changed:type_name -> quorus.v1.Switched
-	41, // 17: quorus.v1.SetUnverifiedApprovalsRequest.principal:type_name -> quorus.v1.Principal
-	42, // 18: quorus.v1.NodeStatus.silent_since:type_name -> google.protobuf.Timestamp
-	2,  // 19: quorus.v1.NodeStatus.state:type_name -> quorus.v1.NodeState
-	39, // 20: quorus.v1.NodeStatus.changed:type_name -> quorus.v1.Switched
-	38, // 21: quorus.v1.NodeStatus.labels:type_name -> quorus.v1.NodeStatus.LabelsEntry
-	40, // 22: quorus.v1.NodeStatus.disk_delay:type_name -> google.protobuf.Duration
-	3,  // 23: quorus.v1.ShardStatus.state:type_name -> quorus.v1.ShardState
-	27, // 24: quorus.v1.CompareReplicasResponse.replicas:type_name -> quorus.v1.ReplicaDigest
-	8,  // 25: quorus.v1.GetDiagnosticsResponse.status:type_name -> quorus.v1.GetClusterStatusResponse
-	41, // 26: quorus.v1.SetStrictRulesRequest.principal:type_name -> quorus.v1.Principal
-	41, // 27: quorus.v1.StartErasureRequest.principal:type_name -> quorus.v1.Principal
-	36, // 28: quorus.v1.StartErasureResponse.nodes:type_name -> quorus.v1.NodeErasure
-	36, // 29: quorus.v1.GetErasureResponse.nodes:type_name -> quorus.v1.NodeErasure
-	4,  // 30: quorus.v1.NodeErasure.state:type_name -> quorus.v1.ErasureState
-	42, // 31: quorus.v1.NodeErasure.requested_at:type_name -> google.protobuf.Timestamp
-	7,  // 32: quorus.v1.ClusterService.GetClusterStatus:input_type -> quorus.v1.GetClusterStatusRequest
-	9,  // 33: quorus.v1.ClusterService.ListNodes:input_type -> quorus.v1.ListNodesRequest
-	25, // 34: quorus.v1.ClusterService.CompareReplicas:input_type -> quorus.v1.CompareReplicasRequest
-	28, // 35: quorus.v1.ClusterService.GetDiagnostics:input_type -> quorus.v1.GetDiagnosticsRequest
-	18, // 36: quorus.v1.ClusterService.FinalizeFormat:input_type -> quorus.v1.FinalizeFormatRequest
-	20, // 37: quorus.v1.ClusterService.SetUnverifiedApprovals:input_type -> quorus.v1.SetUnverifiedApprovalsRequest
-	30, // 38: quorus.v1.ClusterService.SetStrictRules:input_type -> quorus.v1.SetStrictRulesRequest
-	13, // 39: quorus.v1.ClusterService.ChangeNode:input_type -> quorus.v1.ChangeNodeRequest
-	5,  // 40: quorus.v1.ClusterService.SetLeaderRegions:input_type -> quorus.v1.SetLeaderRegionsRequest
-	32, // 41: quorus.v1.ClusterService.StartErasure:input_type -> quorus.v1.StartErasureRequest
-	34, // 42: quorus.v1.ClusterService.GetErasure:input_type -> quorus.v1.GetErasureRequest
-	8,  // 43: quorus.v1.ClusterService.GetClusterStatus:output_type -> quorus.v1.GetClusterStatusResponse
-	10, // 44: quorus.v1.ClusterService.ListNodes:output_type -> quorus.v1.ListNodesResponse
-	26, // 45: quorus.v1.ClusterService.CompareReplicas:output_type -> quorus.v1.CompareReplicasResponse
-	29, // 46: quorus.v1.ClusterService.GetDiagnostics:output_type -> quorus.v1.GetDiagnosticsResponse
-	19, // 47: quorus.v1.ClusterService.FinalizeFormat:output_type -> quorus.v1.FinalizeFormatResponse
-	21, // 48: quorus.v1.ClusterService.SetUnverifiedApprovals:output_type -> quorus.v1.SetUnverifiedApprovalsResponse
-	31, // 49: quorus.v1.ClusterService.SetStrictRules:output_type -> quorus.v1.SetStrictRulesResponse
-	14, // 50: quorus.v1.ClusterService.ChangeNode:output_type -> quorus.v1.ChangeNodeResponse
-	6,  // 51: quorus.v1.ClusterService.SetLeaderRegions:output_type -> quorus.v1.SetLeaderRegionsResponse
-	33, // 52: quorus.v1.ClusterService.StartErasure:output_type -> quorus.v1.StartErasureResponse
-	35, // 53: quorus.v1.ClusterService.GetErasure:output_type -> quorus.v1.GetErasureResponse
-	43, // [43:54] is the sub-list for method output_type
-	32, // [32:43] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	47, // 0: quorus.v1.DrainRegionRequest.principal:type_name -> quorus.v1.Principal
+	47, // 1: quorus.v1.UndrainRegionRequest.principal:type_name -> quorus.v1.Principal
+	29, // 2: quorus.v1.GetClusterStatusResponse.nodes:type_name -> quorus.v1.NodeStatus
+	30, // 3: quorus.v1.GetClusterStatusResponse.shards:type_name -> quorus.v1.ShardStatus
+	31, // 4: quorus.v1.GetClusterStatusResponse.workers:type_name -> quorus.v1.WorkerStatus
+	22, // 5: quorus.v1.GetClusterStatusResponse.format:type_name -> quorus.v1.FormatStatus
+	24, // 6: quorus.v1.GetClusterStatusResponse.unverified_approvals:type_name -> quorus.v1.UnverifiedApprovals
+	19, // 7: quorus.v1.GetClusterStatusResponse.moves:type_name -> quorus.v1.ReplicaMove
+	48, // 8: quorus.v1.GetClusterStatusResponse.held:type_name -> quorus.v1.Switched
+	14, // 9: quorus.v1.GetClusterStatusResponse.losses:type_name -> quorus.v1.PlaceLoss
+	44, // 10: quorus.v1.GetClusterStatusResponse.drained_regions:type_name -> quorus.v1.GetClusterStatusResponse.DrainedRegionsEntry
+	13, // 11: quorus.v1.PlaceLoss.place:type_name -> quorus.v1.Place
+	49, // 12: quorus.v1.ReplicaLag.time:type_name -> google.protobuf.Duration
+	18, // 13: quorus.v1.ListNodesResponse.nodes:type_name -> quorus.v1.ListedNode
+	45, // 14: quorus.v1.ListedNode.labels:type_name -> quorus.v1.ListedNode.LabelsEntry
+	2,  // 15: quorus.v1.ListedNode.state:type_name -> quorus.v1.NodeState
+	0,  // 16: quorus.v1.ReplicaMove.reason:type_name -> quorus.v1.MoveReason
+	49, // 17: quorus.v1.ReplicaMove.begins_in:type_name -> google.protobuf.Duration
+	1,  // 18: quorus.v1.ChangeNodeRequest.change:type_name -> quorus.v1.NodeChange
+	47, // 19: quorus.v1.ChangeNodeRequest.principal:type_name -> quorus.v1.Principal
+	13, // 20: quorus.v1.ChangeNodeResponse.endangered:type_name -> quorus.v1.Place
+	23, // 21: quorus.v1.FormatStatus.obstacles:type_name -> quorus.v1.FormatObstacle
+	49, // 22: quorus.v1.FormatStatus.activates_in:type_name -> google.protobuf.Duration
+	48, // 23: quorus.v1.UnverifiedApprovals.changed:type_name -> quorus.v1.Switched
+	47, // 24: quorus.v1.SetUnverifiedApprovalsRequest.principal:type_name -> quorus.v1.Principal
+	50, // 25: quorus.v1.NodeStatus.silent_since:type_name -> google.protobuf.Timestamp
+	2,  // 26: quorus.v1.NodeStatus.state:type_name -> quorus.v1.NodeState
+	48, // 27: quorus.v1.NodeStatus.changed:type_name -> quorus.v1.Switched
+	46, // 28: quorus.v1.NodeStatus.labels:type_name -> quorus.v1.NodeStatus.LabelsEntry
+	49, // 29: quorus.v1.NodeStatus.disk_delay:type_name -> google.protobuf.Duration
+	3,  // 30: quorus.v1.ShardStatus.state:type_name -> quorus.v1.ShardState
+	15, // 31: quorus.v1.ShardStatus.lags:type_name -> quorus.v1.ReplicaLag
+	34, // 32: quorus.v1.CompareReplicasResponse.replicas:type_name -> quorus.v1.ReplicaDigest
+	12, // 33: quorus.v1.GetDiagnosticsResponse.status:type_name -> quorus.v1.GetClusterStatusResponse
+	47, // 34: quorus.v1.SetStrictRulesRequest.principal:type_name -> quorus.v1.Principal
+	47, // 35: quorus.v1.StartErasureRequest.principal:type_name -> quorus.v1.Principal
+	43, // 36: quorus.v1.StartErasureResponse.nodes:type_name -> quorus.v1.NodeErasure
+	43, // 37: quorus.v1.GetErasureResponse.nodes:type_name -> quorus.v1.NodeErasure
+	4,  // 38: quorus.v1.NodeErasure.state:type_name -> quorus.v1.ErasureState
+	50, // 39: quorus.v1.NodeErasure.requested_at:type_name -> google.protobuf.Timestamp
+	48, // 40: quorus.v1.GetClusterStatusResponse.DrainedRegionsEntry.value:type_name -> quorus.v1.Switched
+	11, // 41: quorus.v1.ClusterService.GetClusterStatus:input_type -> quorus.v1.GetClusterStatusRequest
+	16, // 42: quorus.v1.ClusterService.ListNodes:input_type -> quorus.v1.ListNodesRequest
+	32, // 43: quorus.v1.ClusterService.CompareReplicas:input_type -> quorus.v1.CompareReplicasRequest
+	35, // 44: quorus.v1.ClusterService.GetDiagnostics:input_type -> quorus.v1.GetDiagnosticsRequest
+	25, // 45: quorus.v1.ClusterService.FinalizeFormat:input_type -> quorus.v1.FinalizeFormatRequest
+	27, // 46: quorus.v1.ClusterService.SetUnverifiedApprovals:input_type -> quorus.v1.SetUnverifiedApprovalsRequest
+	37, // 47: quorus.v1.ClusterService.SetStrictRules:input_type -> quorus.v1.SetStrictRulesRequest
+	20, // 48: quorus.v1.ClusterService.ChangeNode:input_type -> quorus.v1.ChangeNodeRequest
+	5,  // 49: quorus.v1.ClusterService.SetLeaderRegions:input_type -> quorus.v1.SetLeaderRegionsRequest
+	7,  // 50: quorus.v1.ClusterService.DrainRegion:input_type -> quorus.v1.DrainRegionRequest
+	9,  // 51: quorus.v1.ClusterService.UndrainRegion:input_type -> quorus.v1.UndrainRegionRequest
+	39, // 52: quorus.v1.ClusterService.StartErasure:input_type -> quorus.v1.StartErasureRequest
+	41, // 53: quorus.v1.ClusterService.GetErasure:input_type -> quorus.v1.GetErasureRequest
+	12, // 54: quorus.v1.ClusterService.GetClusterStatus:output_type -> quorus.v1.GetClusterStatusResponse
+	17, // 55: quorus.v1.ClusterService.ListNodes:output_type -> quorus.v1.ListNodesResponse
+	33, // 56: quorus.v1.ClusterService.CompareReplicas:output_type -> quorus.v1.CompareReplicasResponse
+	36, // 57: quorus.v1.ClusterService.GetDiagnostics:output_type -> quorus.v1.GetDiagnosticsResponse
+	26, // 58: quorus.v1.ClusterService.FinalizeFormat:output_type -> quorus.v1.FinalizeFormatResponse
+	28, // 59: quorus.v1.ClusterService.SetUnverifiedApprovals:output_type -> quorus.v1.SetUnverifiedApprovalsResponse
+	38, // 60: quorus.v1.ClusterService.SetStrictRules:output_type -> quorus.v1.SetStrictRulesResponse
+	21, // 61: quorus.v1.ClusterService.ChangeNode:output_type -> quorus.v1.ChangeNodeResponse
+	6,  // 62: quorus.v1.ClusterService.SetLeaderRegions:output_type -> quorus.v1.SetLeaderRegionsResponse
+	8,  // 63: quorus.v1.ClusterService.DrainRegion:output_type -> quorus.v1.DrainRegionResponse
+	10, // 64: quorus.v1.ClusterService.UndrainRegion:output_type -> quorus.v1.UndrainRegionResponse
+	40, // 65: quorus.v1.ClusterService.StartErasure:output_type -> quorus.v1.StartErasureResponse
+	42, // 66: quorus.v1.ClusterService.GetErasure:output_type -> quorus.v1.GetErasureResponse
+	54, // [54:67] is the sub-list for method output_type
+	41, // [41:54] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_cluster_proto_init() }
@@ -2863,15 +3373,15 @@ func file_quorus_v1_cluster_proto_init() {
 	}
 	file_quorus_v1_common_proto_init()
 	file_quorus_v1_queue_proto_init()
-	file_quorus_v1_cluster_proto_msgTypes[17].OneofWrappers = []any{}
-	file_quorus_v1_cluster_proto_msgTypes[18].OneofWrappers = []any{}
+	file_quorus_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}
+	file_quorus_v1_cluster_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_cluster_proto_rawDesc), len(file_quorus_v1_cluster_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   34,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -30,6 +30,8 @@ const (
 	ClusterService_SetStrictRules_FullMethodName         = "/quorus.v1.ClusterService/SetStrictRules"
 	ClusterService_ChangeNode_FullMethodName             = "/quorus.v1.ClusterService/ChangeNode"
 	ClusterService_SetLeaderRegions_FullMethodName       = "/quorus.v1.ClusterService/SetLeaderRegions"
+	ClusterService_DrainRegion_FullMethodName            = "/quorus.v1.ClusterService/DrainRegion"
+	ClusterService_UndrainRegion_FullMethodName          = "/quorus.v1.ClusterService/UndrainRegion"
 	ClusterService_StartErasure_FullMethodName           = "/quorus.v1.ClusterService/StartErasure"
 	ClusterService_GetErasure_FullMethodName             = "/quorus.v1.ClusterService/GetErasure"
 )
@@ -60,6 +62,11 @@ type ClusterServiceClient interface {
 	ChangeNode(ctx context.Context, in *ChangeNodeRequest, opts ...grpc.CallOption) (*ChangeNodeResponse, error)
 	// Says in which regions leaders should be. Leaderships move there within seconds. Errors: FORMAT_NOT_ACTIVE.
 	SetLeaderRegions(ctx context.Context, in *SetLeaderRegionsRequest, opts ...grpc.CallOption) (*SetLeaderRegionsResponse, error)
+	// Moves the leaderships out of a region, and gives its workers no more tasks, until UndrainRegion. Returns when that is recorded. Safe to repeat.
+	// Errors: NEEDS_MAJORITY if the cluster would not survive the loss of the region, FORMAT_NOT_ACTIVE.
+	DrainRegion(ctx context.Context, in *DrainRegionRequest, opts ...grpc.CallOption) (*DrainRegionResponse, error)
+	// Ends the drain of a region. Safe to repeat.
+	UndrainRegion(ctx context.Context, in *UndrainRegionRequest, opts ...grpc.CallOption) (*UndrainRegionResponse, error)
 	// Lets all nodes rewrite their databases, so that no file has data that were removed before this call. Returns when they have begun.
 	// GetErasure shows the progress. Backups, exports, logs and the files of steps stay as they are. Safe to repeat.
 	StartErasure(ctx context.Context, in *StartErasureRequest, opts ...grpc.CallOption) (*StartErasureResponse, error)
@@ -165,6 +172,26 @@ func (c *clusterServiceClient) SetLeaderRegions(ctx context.Context, in *SetLead
 	return out, nil
 }
 
+func (c *clusterServiceClient) DrainRegion(ctx context.Context, in *DrainRegionRequest, opts ...grpc.CallOption) (*DrainRegionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DrainRegionResponse)
+	err := c.cc.Invoke(ctx, ClusterService_DrainRegion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterServiceClient) UndrainRegion(ctx context.Context, in *UndrainRegionRequest, opts ...grpc.CallOption) (*UndrainRegionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UndrainRegionResponse)
+	err := c.cc.Invoke(ctx, ClusterService_UndrainRegion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterServiceClient) StartErasure(ctx context.Context, in *StartErasureRequest, opts ...grpc.CallOption) (*StartErasureResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(StartErasureResponse)
@@ -211,6 +238,11 @@ type ClusterServiceServer interface {
 	ChangeNode(context.Context, *ChangeNodeRequest) (*ChangeNodeResponse, error)
 	// Says in which regions leaders should be. Leaderships move there within seconds. Errors: FORMAT_NOT_ACTIVE.
 	SetLeaderRegions(context.Context, *SetLeaderRegionsRequest) (*SetLeaderRegionsResponse, error)
+	// Moves the leaderships out of a region, and gives its workers no more tasks, until UndrainRegion. Returns when that is recorded. Safe to repeat.
+	// Errors: NEEDS_MAJORITY if the cluster would not survive the loss of the region, FORMAT_NOT_ACTIVE.
+	DrainRegion(context.Context, *DrainRegionRequest) (*DrainRegionResponse, error)
+	// Ends the drain of a region. Safe to repeat.
+	UndrainRegion(context.Context, *UndrainRegionRequest) (*UndrainRegionResponse, error)
 	// Lets all nodes rewrite their databases, so that no file has data that were removed before this call. Returns when they have begun.
 	// GetErasure shows the progress. Backups, exports, logs and the files of steps stay as they are. Safe to repeat.
 	StartErasure(context.Context, *StartErasureRequest) (*StartErasureResponse, error)
@@ -252,6 +284,12 @@ func (UnimplementedClusterServiceServer) ChangeNode(context.Context, *ChangeNode
 }
 func (UnimplementedClusterServiceServer) SetLeaderRegions(context.Context, *SetLeaderRegionsRequest) (*SetLeaderRegionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetLeaderRegions not implemented")
+}
+func (UnimplementedClusterServiceServer) DrainRegion(context.Context, *DrainRegionRequest) (*DrainRegionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DrainRegion not implemented")
+}
+func (UnimplementedClusterServiceServer) UndrainRegion(context.Context, *UndrainRegionRequest) (*UndrainRegionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UndrainRegion not implemented")
 }
 func (UnimplementedClusterServiceServer) StartErasure(context.Context, *StartErasureRequest) (*StartErasureResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method StartErasure not implemented")
@@ -442,6 +480,42 @@ func _ClusterService_SetLeaderRegions_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_DrainRegion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DrainRegionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).DrainRegion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_DrainRegion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).DrainRegion(ctx, req.(*DrainRegionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ClusterService_UndrainRegion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UndrainRegionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).UndrainRegion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_UndrainRegion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).UndrainRegion(ctx, req.(*UndrainRegionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ClusterService_StartErasure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(StartErasureRequest)
 	if err := dec(in); err != nil {
@@ -520,6 +594,14 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetLeaderRegions",
 			Handler:    _ClusterService_SetLeaderRegions_Handler,
+		},
+		{
+			MethodName: "DrainRegion",
+			Handler:    _ClusterService_DrainRegion_Handler,
+		},
+		{
+			MethodName: "UndrainRegion",
+			Handler:    _ClusterService_UndrainRegion_Handler,
 		},
 		{
 			MethodName: "StartErasure",

@@ -1490,7 +1490,9 @@ type WatchRunRequest struct {
 	// How old the first part may be. Not set: as fresh as any answer that anybody had before the call began.
 	MaxStaleness *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// Show the ended run as GetRun does, with its steps and values. This needs a `from_sequence` after the last event, for example the highest number.
-	WholeRun      bool `protobuf:"varint,6,opt,name=whole_run,json=wholeRun,proto3" json:"whole_run,omitempty"`
+	WholeRun bool `protobuf:"varint,6,opt,name=whole_run,json=wholeRun,proto3" json:"whole_run,omitempty"`
+	// Send an empty part after 20 s without one, so that proxies keep the stream open. Nodes before 0.5.0 send none.
+	KeepAlive     bool `protobuf:"varint,7,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1563,6 +1565,13 @@ func (x *WatchRunRequest) GetMaxStaleness() *durationpb.Duration {
 func (x *WatchRunRequest) GetWholeRun() bool {
 	if x != nil {
 		return x.WholeRun
+	}
+	return false
+}
+
+func (x *WatchRunRequest) GetKeepAlive() bool {
+	if x != nil {
+		return x.KeepAlive
 	}
 	return false
 }
@@ -2802,14 +2811,16 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\vRemovedRuns\x12\x1a\n" +
 	"\bworkflow\x18\x01 \x01(\tR\bworkflow\x12D\n" +
 	"\x10first_started_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0efirstStartedAt\x12B\n" +
-	"\x0flast_started_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\rlastStartedAt\"\xe1\x01\n" +
+	"\x0flast_started_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\rlastStartedAt\"\x80\x02\n" +
 	"\x0fWatchRunRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x15\n" +
 	"\x06run_id\x18\x02 \x01(\tR\x05runId\x12#\n" +
 	"\rfrom_sequence\x18\x03 \x01(\x04R\ffromSequence\x12\x17\n" +
 	"\arun_uid\x18\x04 \x01(\tR\x06runUid\x12>\n" +
 	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
-	"\twhole_run\x18\x06 \x01(\bR\bwholeRun\"\xb3\x01\n" +
+	"\twhole_run\x18\x06 \x01(\bR\bwholeRun\x12\x1d\n" +
+	"\n" +
+	"keep_alive\x18\a \x01(\bR\tkeepAlive\"\xb3\x01\n" +
 	"\x10WatchRunResponse\x12/\n" +
 	"\x06events\x18\x01 \x03(\v2\x17.quorus.v1.HistoryEventR\x06events\x12 \n" +
 	"\x03run\x18\x02 \x01(\v2\x0e.quorus.v1.RunR\x03run\x12/\n" +

@@ -43,10 +43,12 @@ type WorkerInfo struct {
 	InUse uint32 `protobuf:"varint,7,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	// Since when its stream is open.
 	Since *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=since,proto3" json:"since,omitempty"`
-	// Set while it is drained.
+	// Set while it or its region is drained.
 	Drained *Switched `protobuf:"bytes,9,opt,name=drained,proto3" json:"drained,omitempty"`
 	// Task types that it says it can execute.
-	TaskTypes     []string `protobuf:"bytes,10,rep,name=task_types,json=taskTypes,proto3" json:"task_types,omitempty"`
+	TaskTypes []string `protobuf:"bytes,10,rep,name=task_types,json=taskTypes,proto3" json:"task_types,omitempty"`
+	// Its label `region`, or else that of its node. Empty if neither has one.
+	Region        string `protobuf:"bytes,11,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +151,13 @@ func (x *WorkerInfo) GetTaskTypes() []string {
 		return x.TaskTypes
 	}
 	return nil
+}
+
+func (x *WorkerInfo) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
 }
 
 // ListWorkersRequest is the request of WorkerAdminService.ListWorkers.
@@ -476,7 +485,7 @@ var File_quorus_v1_worker_admin_proto protoreflect.FileDescriptor
 
 const file_quorus_v1_worker_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x1cquorus/v1/worker_admin.proto\x12\tquorus.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16quorus/v1/common.proto\x1a\x15quorus/v1/queue.proto\"\x9c\x03\n" +
+	"\x1cquorus/v1/worker_admin.proto\x12\tquorus.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16quorus/v1/common.proto\x1a\x15quorus/v1/queue.proto\"\xb4\x03\n" +
 	"\n" +
 	"WorkerInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
@@ -490,7 +499,8 @@ const file_quorus_v1_worker_admin_proto_rawDesc = "" +
 	"\adrained\x18\t \x01(\v2\x13.quorus.v1.SwitchedR\adrained\x12\x1d\n" +
 	"\n" +
 	"task_types\x18\n" +
-	" \x03(\tR\ttaskTypes\x1a9\n" +
+	" \x03(\tR\ttaskTypes\x12\x16\n" +
+	"\x06region\x18\v \x01(\tR\x06region\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"*\n" +

@@ -237,7 +237,32 @@ pub(crate) enum Advice {
 /// Beginning of the transport's message if a server answered that does not speak gRPC.
 const NO_GRPC: &str = "grpc-status header missing";
 
+/// Parts of the transport's messages if a stream ends without a status.
+const CUT_STREAM: [&str; 2] = ["missing grpc-status trailer", "Unexpected EOF decoding stream"];
+
+/// The HTTP status of an answer that is not gRPC. The transport tells it only in its messages, for answers with and without a body.
+fn http_status(status: &Status) -> Option<u16> {
+    let before = ["mapped from HTTP status code ", "while receiving response with status: "];
+    before.iter().find_map(|before| status.message().split_once(before))?.1.get(..3)?.parse().ok()
+}
+
 impl ApiError {
+    /// Returns an error if a proxy has answered in place of a node, or has cut a stream.
+    fn of_proxy(status: &Status) -> Option<Self> {
+        if !status.details().is_empty() {
+            return None;
+        }
+        let unanswered = |message: String| Self { metadata: BTreeMap::new(), ..Self::lasting("", message) };
+        match http_status(status) {
+            Some(413) => {
+                let message = "a proxy has refused the request as too large (HTTP 413); raise its limit, in nginx `client_max_body_size`";
+                Some(Self { code: Code::InvalidArgument, from_transport: false, ..Self::lasting(PAYLOAD_TOO_LARGE, message.to_owned()) })
+            }
+            Some(http @ (408 | 429 | 500..)) => Some(unanswered(format!("a proxy has answered with HTTP {http}"))),
+            _ => CUT_STREAM.iter().any(|cut| status.message().contains(cut)).then(|| unanswered("the stream was cut".to_owned())),
+        }
+    }
+
     /// Returns an error if an HTTP server answered that does not speak gRPC. It may be the HTTP
     /// port of a node, or another program.
     fn no_node(status: &Status) -> Option<Self> {
@@ -289,7 +314,7 @@ impl ApiError {
 
 impl From<Status> for ApiError {
     fn from(status: Status) -> Self {
-        if let Some(error) = Self::no_node(&status).or_else(|| Self::not_trusted(&status)) {
+        if let Some(error) = Self::no_node(&status).or_else(|| Self::not_trusted(&status)).or_else(|| Self::of_proxy(&status)) {
             return error;
         }
         let details = status.get_error_details();
@@ -393,6 +418,21 @@ mod tests {
         assert!(http.message.contains("this is the HTTP port") && http.is_unsent());
         let old = ApiError::from(Status::unimplemented("unknown method"));
         assert_eq!((old.code, old.advice()), (Code::Unimplemented, Advice::GiveUp));
+    }
+
+    #[test]
+    fn the_answers_of_a_proxy_are_no_answers_of_a_node() {
+        let with_page = "protocol error: received message with invalid compression flag: 60 (valid flags are 0 and 1) while receiving response with status";
+        for status in [
+            Status::unavailable("grpc-status header missing, mapped from HTTP status code 429"),
+            Status::internal(format!("{with_page}: 502 Bad Gateway")),
+            Status::unknown("protocol error: missing grpc-status trailer, stream was terminated without a final status"),
+        ] {
+            let error = ApiError::from(status);
+            assert!(error.advice() == Advice::OtherNode && error.may_have_acted() && !error.is_lasting(), "{error:?}");
+        }
+        let large = ApiError::from(Status::internal(format!("{with_page}: 413 Payload Too Large")));
+        assert_eq!((large.advice(), large.reason.as_str()), (Advice::GiveUp, PAYLOAD_TOO_LARGE));
     }
 
     #[test]

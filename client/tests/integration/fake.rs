@@ -351,6 +351,12 @@ impl ClusterService for Script {
     ) -> Result<Response<v1::SetUnverifiedApprovalsResponse>, Status> {
         Err(Status::unimplemented("not in the script"))
     }
+    async fn drain_region(&self, _: Request<v1::DrainRegionRequest>) -> Result<Response<v1::DrainRegionResponse>, Status> {
+        Err(Status::unimplemented("drain_region"))
+    }
+    async fn undrain_region(&self, _: Request<v1::UndrainRegionRequest>) -> Result<Response<v1::UndrainRegionResponse>, Status> {
+        Err(Status::unimplemented("undrain_region"))
+    }
     async fn set_leader_regions(&self, _: Request<v1::SetLeaderRegionsRequest>) -> Result<Response<v1::SetLeaderRegionsResponse>, Status> {
         Err(Status::unimplemented("not in the script"))
     }

@@ -36,7 +36,7 @@ fn cluster(statuses: Vec<GetClusterStatusResponse>) -> Script {
         .on_cluster_status(move |_, _| Ok(statuses[asked.fetch_add(1, Ordering::Relaxed).min(statuses.len() - 1)].clone()))
         .on_change_node(|request, _| {
             assert!(!request.principal.unwrap_or_default().subject.is_empty(), "who does it is told");
-            Ok(v1::ChangeNodeResponse { changed: true })
+            Ok(v1::ChangeNodeResponse { changed: true, ..Default::default() })
         })
 }
 
@@ -99,7 +99,7 @@ fn a_drain_and_a_rebalance_wait_for_splits() {
 fn a_change_is_not_waited_for_if_nobody_wants_that() {
     let script = Script::default().on_change_node(|request, _| {
         let changed = request.dry_run || request.change() == NodeChange::Remove;
-        Ok(v1::ChangeNodeResponse { changed })
+        Ok(v1::ChangeNodeResponse { changed, ..Default::default() })
     });
     let cluster = FakeNode::start(script);
     for (line, said) in [

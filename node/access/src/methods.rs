@@ -105,6 +105,8 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
             // Clients with a region call this to find near nodes.
             ("ListNodes", Needs::Identity),
             ("SetLeaderRegions", needs(ClusterOperate, All)),
+            ("DrainRegion", needs(ClusterOperate, All)),
+            ("UndrainRegion", needs(ClusterOperate, All)),
             ("SetStrictRules", needs(ClusterAdmin, All)),
             ("SetUnverifiedApprovals", needs(ClusterAdmin, All)),
             ("StartErasure", needs(ClusterAdmin, All)),

@@ -37,6 +37,9 @@ pub(super) enum RecoverCommand {
         /// Numbers of the nodes whose disks are destroyed for ever.
         #[arg(long, value_name = "NODES", value_delimiter = ',')]
         lost: Vec<u64>,
+        /// Let no run continue until `quorus restore release`, as after a restore.
+        #[arg(long)]
+        hold: bool,
         /// Write the plan to a file, for `apply`.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
@@ -68,9 +71,10 @@ pub(super) fn run(command: RecoverCommand) -> anyhow::Result<()> {
                 InspectOutput::Json => anstream::println!("{}", serde_json::to_string_pretty(&found)?),
             }
         }
-        RecoverCommand::Plan { files, lost, out } => {
+        RecoverCommand::Plan { files, lost, hold, out } => {
             let found: Vec<Inspection> = files.iter().map(|file| read(file)).collect::<Result<_, _>>()?;
-            let plan = recover::plan(&found, &lost.into_iter().collect())?;
+            let mut plan = recover::plan(&found, &lost.into_iter().collect())?;
+            plan.recovery.holds = hold;
             anstream::print!("{}", report::plan(&plan, &found));
             if let Some(out) = out {
                 fs::write(&out, serde_json::to_string_pretty(&plan)?).with_context(|| format!("writing {}", out.display()))?;

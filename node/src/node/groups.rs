@@ -25,7 +25,14 @@ impl Node {
     /// Opens group 0 and the replicas that it has recorded for this node. Returns the groups of the shards.
     pub(super) async fn open_groups(&self) -> Result<Vec<Group>, Error> {
         let Self { config, context, member, nodes, folder, ready, .. } = self;
-        folder::confirm(folder, &member.cluster_id, nodes, &config.peers.keys().copied().collect(), &context.peers, ready).await?;
+        let recorded = context.system.cluster().unwrap_or_default();
+        let witnesses = folder::Witnesses {
+            all: nodes.clone(),
+            configured: config.peers.keys().copied().collect(),
+            remainders: recorded.remainders(),
+            needs_running: recorded.two_regions().is_some(),
+        };
+        folder::confirm(folder, &member.cluster_id, &witnesses, &context.peers, ready).await?;
         self.open_system_group().await?;
         self.start_membership();
         // This does not wait for other nodes to join, because a worker whose key is unknown exits.
@@ -55,8 +62,10 @@ impl Node {
         let bootstrap = Bootstrap { config, nodes, peers, support: &member.support, trust };
         let cluster = bootstrap::register(&bootstrap, &member.identity, &member.cluster_id, &group, system, clock).await?;
         // Until the recovery is counted, the leaders of shards would execute steps with `on_crash: fail` that may have run.
+        // Its hold is recorded before it.
         let is_uncounted = |cluster: &quorus_node_state::system::ClusterInfo| {
-            cluster.next_restores() > cluster.restores && recovery.lost.iter().any(|node| cluster.nodes.contains_key(node))
+            (recovery.holds || cluster.next_restores() > cluster.restores)
+                && recovery.lost.iter().any(|node| cluster.nodes.contains_key(node))
         };
         if is_uncounted(&cluster) {
             ready.wait_for("the record of the recovery");

@@ -152,7 +152,8 @@ async fn find_cluster(
         fitness.clone(),
         support.clone(),
         system.clone(),
-    );
+    )
+    .without(quorus_node_cluster::recover::stored(&**disk)?.unwrap_or_default().lost);
     // Only a node that creates a secure cluster alone prints a join token for others, unless they have credentials.
     let was_made = config.secure && config.peers.len() == 1 && config.credentials_dir.is_none() && identity.cluster_id.is_none();
     let invites = if was_made { u32::try_from(config.nodes.saturating_sub(1).max(1)).unwrap_or(u32::MAX) } else { 0 };
@@ -192,7 +193,7 @@ fn service_context(
     let host = Host::new(raft_options(replication.clone(), config, &cluster_id), disk.clone(), peers.clone())?;
     let led = LedShards::default();
     let dispatcher = Dispatcher::new(times, clock.clone(), led.clone());
-    let gateway = Gateway::new(me, system, logs.clone());
+    let gateway = Gateway::new(me, config.labels.get("region").map_or("", String::as_str), system, logs.clone());
     gateway.start(nodes, dispatcher.clone(), peers, host.tasks(), stop);
     let address = config.advertise.clone();
     let search = Search { me, cluster_id: cluster_id.clone(), address: address.clone(), join: config.join.clone(), trust: trust.clone() };

@@ -38,6 +38,7 @@ pub(super) fn follow_members(context: &Arc<ServiceContext>, folder: &Folder, los
                         peers.record(&recorded_addresses(&cluster));
                         let nodes: BTreeSet<u64> = cluster.nodes.keys().copied().filter(|node| !lost.contains(node)).collect();
                         clock_bound.set_nodes(nodes.len());
+                        clock_bound.set_remainders(*me, cluster.remainders());
                         if let Err(error) = folder.set_nodes(&nodes) {
                             tracing::error!(%error, "can't read what is known of the other nodes' data folders");
                         }

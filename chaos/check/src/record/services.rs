@@ -79,6 +79,8 @@ pub enum Checked {
     NotActive,
     /// The node has no vote in a group whose leader does this work.
     NoVote,
+    /// No shard was led in the region of the node, so it got no step.
+    NotNear,
     /// Only drains could move leaderships, and they chose other nodes.
     NotChosen,
     /// The test has failed because runs are stuck, so the leaders were left as they are.

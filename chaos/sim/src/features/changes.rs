@@ -16,7 +16,11 @@ use quorus_raft::{
 };
 use quorus_sdk::v1::NodeChange;
 
-use super::{members::Change, operator::Order, settled};
+use super::{
+    members::Change,
+    operator::{Order, Subject},
+    settled,
+};
 use crate::{
     harvest,
     plan::{FaultKind, Planned, Target},
@@ -42,7 +46,7 @@ pub(crate) struct Changes {
     /// Copies of the disks, by machine.
     copies: BTreeMap<u64, MemoryDisk>,
     older_copies: BTreeMap<u64, MemoryDisk>,
-    drained: BTreeMap<u64, NodeId>,
+    drained: BTreeMap<u64, Subject>,
     crashes: BTreeMap<u64, Crashes>,
 }
 
@@ -76,11 +80,18 @@ impl Changes {
             },
             Change::Drain(target) => match order(world, planned, machine_of(target), NodeChange::Drain) {
                 Ok((node, host)) => {
-                    self.drained.insert(planned.id, node);
+                    self.drained.insert(planned.id, Subject::Node(node));
                     Begun::Lasting(vec![host], Vec::new())
                 }
                 Err(why) => Begun::Not(why),
             },
+            Change::DrainRegion(region) => {
+                let subject = Subject::Region(region);
+                world.orders.give(Order { subject, change: NodeChange::Drain, until: Some(world.elapsed() + planned.lasts), heals: None });
+                self.drained.insert(planned.id, subject);
+                let is_there = |host: &String| world.scene.regions.as_ref().and_then(|regions| regions.of(host)) == Some(region);
+                Begun::Lasting(world.scene.machines().map(net::host).filter(is_there).collect(), Vec::new())
+            }
             Change::Replace(target) => {
                 let machine = machine_of(target);
                 let begun = lose(world, &[machine], KEEPS_ALL);
@@ -107,8 +118,8 @@ impl Changes {
     /// Ends a change. Returns false for a drain, which lasts until the cluster has accepted the operator's `undrain`.
     pub(crate) fn end(&mut self, world: &World, fault: u64) -> bool {
         self.crashes.remove(&fault);
-        let Some(node) = self.drained.remove(&fault) else { return true };
-        world.orders.give(Order { node, change: NodeChange::Undrain, until: None, heals: Some(fault) });
+        let Some(subject) = self.drained.remove(&fault) else { return true };
+        world.orders.give(Order { subject, change: NodeChange::Undrain, until: None, heals: Some(fault) });
         false
     }
 
@@ -152,7 +163,7 @@ impl Changes {
 fn order(world: &World, planned: &Planned, machine: u64, change: NodeChange) -> Result<(NodeId, String), String> {
     let node = world.machines[&machine].node().ok_or("it has not joined yet")?;
     let until = Some(world.elapsed() + planned.lasts);
-    world.orders.give(Order { node, change, until, heals: None });
+    world.orders.give(Order { subject: Subject::Node(node), change, until, heals: None });
     Ok((node, net::host(machine)))
 }
 

@@ -42,6 +42,8 @@ pub(crate) enum Change {
     Remove(Target),
     /// An operator drains the node, and ends the drain when the fault is over.
     Drain(Target),
+    /// The same for a whole region.
+    DrainRegion(&'static str),
     /// The machine is off until the fault is over. Meanwhile an operator replaces its node.
     Replace(Target),
     /// The machine loses its disk. After this time, it joins with an empty one.
@@ -61,6 +63,7 @@ impl Change {
             Self::Join(_) => "join",
             Self::Remove(_) => "remove",
             Self::Drain(_) => "drain-request",
+            Self::DrainRegion(_) => "drain-region",
             Self::Replace(_) => "replace",
             Self::EmptyDisk(..) => "empty-disk",
             Self::OldCopy(_) => "old-copy",
@@ -113,7 +116,7 @@ fn lasts(change: &Change, dice: &mut Rng) -> Duration {
     let (least, most) = match change {
         Change::Join(_) => (1, 1),
         Change::Remove(_) | Change::Replace(_) => (10, 35),
-        Change::Drain(_) => (5, 25),
+        Change::Drain(_) | Change::DrainRegion(_) => (5, 25),
         Change::EmptyDisk(..) | Change::OldCopy(_) => (15, 20),
         Change::CrashInMove(_) => (20, 60),
     };

@@ -1,4 +1,4 @@
-//! Simulates an operator who drains, removes and replaces nodes through the API, and asks again until
+//! Simulates an operator who drains, removes and replaces nodes and drains regions through the API, and asks again until
 //! that is accepted. In a cluster with regions, the operator also says where the leaders should be.
 
 use std::{
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use quorus_raft::NodeId;
 use quorus_sdk::{
     Client, Options,
-    v1::{ChangeNodeRequest, NodeChange},
+    v1::{ChangeNodeRequest, DrainRegionRequest, NodeChange, UndrainRegionRequest},
 };
 use tokio::task::JoinHandle;
 
@@ -42,11 +42,18 @@ pub(crate) struct Orders {
     open: Arc<Mutex<usize>>,
 }
 
-/// A change of a node.
+/// What an order is about. A region can only be drained and undrained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    Node(NodeId),
+    Region(&'static str),
+}
+
+/// A change of a node or a region.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
-    /// The number of the node.
-    pub(crate) node: NodeId,
+    /// The node or region.
+    pub(crate) subject: Subject,
     /// What to do with it.
     pub(crate) change: NodeChange,
     /// Simulated time at which the operator gives up. None if never.
@@ -86,14 +93,14 @@ pub(crate) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
         // The newest format becomes active without this call, too, so a refusal does no harm.
         finalizer.finalize_format(Default::default()).await.ok();
     });
-    let mut drains: BTreeMap<NodeId, Vec<JoinHandle<()>>> = BTreeMap::new();
+    let mut drains: BTreeMap<Subject, Vec<JoinHandle<()>>> = BTreeMap::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(order) = orders.waiting.lock().pop_front() else { continue };
-        let (node, change) = (order.node, order.change);
+        let (subject, change) = (order.subject, order.change);
         let carried_out = carry_out(client.clone(), order, story.clone());
         // A drain that is still being repeated could be accepted after its `undrain`, and would never end.
-        let before = if change == NodeChange::Undrain { drains.remove(&node).unwrap_or_default() } else { Vec::new() };
+        let before = if change == NodeChange::Undrain { drains.remove(&subject).unwrap_or_default() } else { Vec::new() };
         let open = orders.open.clone();
         let task = tokio::task::spawn_local(async move {
             futures::future::join_all(before).await;
@@ -101,20 +108,21 @@ pub(crate) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
             *open.lock() -= 1;
         });
         if change == NodeChange::Drain {
-            drains.entry(node).or_default().push(task);
+            drains.entry(subject).or_default().push(task);
         }
     }
 }
 
 async fn carry_out(client: Client, order: Order, story: Story) {
-    let Order { node, change, until, heals } = order;
-    let name = format!("operator: {} of node {node}", change.as_str_name());
-    let reason = "the simulation asks for it".to_owned();
-    let request = ChangeNodeRequest { node_id: node, change: change.into(), reason, ..ChangeNodeRequest::default() };
+    let Order { subject, change, until, heals } = order;
+    let name = match subject {
+        Subject::Node(node) => format!("operator: {} of node {node}", change.as_str_name()),
+        Subject::Region(region) => format!("operator: {} of region {region}", change.as_str_name()),
+    };
     let mut told = BTreeSet::new();
     loop {
-        let (answer, ends) = match client.change_node(request.clone()).await {
-            Ok(answer) => (format!("accepted, changed: {}", answer.changed), true),
+        let (answer, ends) = match call(&client, subject, change).await {
+            Ok(changed) => (format!("accepted, changed: {changed}"), true),
             Err(error) if work::is_answer(&error, true) => {
                 let reason = error.reason().to_owned();
                 let is_good = GOOD_REASONS.contains(&reason.as_str());
@@ -136,4 +144,20 @@ async fn carry_out(client: Client, order: Order, story: Story) {
     if let Some(fault) = heals {
         story.heal(fault);
     }
+}
+
+/// Returns whether the call has changed something.
+async fn call(client: &Client, subject: Subject, change: NodeChange) -> Result<bool, quorus_sdk::Error> {
+    let reason = "the simulation asks for it".to_owned();
+    Ok(match subject {
+        Subject::Node(node_id) => {
+            client.change_node(ChangeNodeRequest { node_id, change: change.into(), reason, ..Default::default() }).await?.changed
+        }
+        Subject::Region(region) if change == NodeChange::Drain => {
+            client.drain_region(DrainRegionRequest { region: region.to_owned(), reason, ..Default::default() }).await?.changed
+        }
+        Subject::Region(region) => {
+            client.undrain_region(UndrainRegionRequest { region: region.to_owned(), principal: None }).await?.changed
+        }
+    })
 }

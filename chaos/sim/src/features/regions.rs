@@ -1,4 +1,4 @@
-//! Puts the hosts of a seed into three regions, loses regions and cuts them off, and judges where replicas,
+//! Puts the hosts of a seed into three regions, loses regions, cuts them off and drains them, and judges where replicas,
 //! votes and leaders are in the end.
 //!
 //! Nodes, workers and permanent clients have a region, and know it. The other hosts are near to all nodes.
@@ -13,7 +13,7 @@ use quorus_node_state::system::ClusterInfo;
 use quorus_raft::NodeId;
 use quorus_sdk::{Client, v1::SetLeaderRegionsRequest};
 
-use super::Feature;
+use super::{Feature, members::Change};
 use crate::{
     plan::{self, FaultKind, Planned},
     scene::{self, Scene},
@@ -35,6 +35,8 @@ const OF_THREE: [&str; 5] = ["eu", "us", "ap", "eu", "us"];
 /// The same for five first nodes. The cluster places its shards before it knows the labels, so replicas
 /// have to move.
 const OF_FIVE: [&str; 7] = ["eu", "eu", "us", "us", "ap", "ap", "eu"];
+/// Five first nodes, of which most are in one region.
+const UNEVEN: [&str; 7] = ["eu", "eu", "eu", "us", "ap", "us", "ap"];
 /// Pause before the operator names the regions of the leaders again.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -65,7 +67,8 @@ impl Regions {
             return None;
         }
         let mut dice = Rng::for_purpose(scene.seed, "regions");
-        let layout: &[&'static str] = if scene.nodes == 3 { &OF_THREE } else { &OF_FIVE };
+        let of_five = if Rng::for_purpose(scene.seed, "layout").percent(50) { &UNEVEN } else { &OF_FIVE };
+        let layout: &[&'static str] = if scene.nodes == 3 { &OF_THREE } else { of_five };
         let mut of_hosts: BTreeMap<String, &'static str> = scene.machines().map(net::host).zip(layout.iter().copied()).collect();
         of_hosts.extend((1..=scene.workers).map(scene::worker).zip(NAMES));
         of_hosts.extend((1..=scene.clients).map(scene::client).map(|client| (client, *dice.one_of(&NAMES))));
@@ -143,7 +146,7 @@ impl Outage {
     }
 }
 
-/// Draws the faults of regions: losses and cuts in turn. They may overlap other faults, but not each other.
+/// Draws the faults of regions: losses and cuts in turn, which don't overlap each other, and one drain.
 pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
     let Some(regions) = &scene.regions else { return Vec::new() };
     let mut dice = Rng::for_purpose(scene.seed, "faults of regions");
@@ -157,6 +160,9 @@ pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
         at += lasts + Duration::from_millis(dice.between(15_000, 40_000));
         is_cut = !is_cut;
     }
+    let (at, lasts) = (Duration::from_millis(dice.between(20_000, 45_000)), Duration::from_millis(dice.between(2_000, 8_000)));
+    let what = FaultKind::Members(Change::DrainRegion(if dice.percent(50) { regions.leaders[0] } else { *dice.one_of(&NAMES) }));
+    faults.extend(plan::fit(scene, at, lasts).map(|lasts| Planned { id: first + faults.len() as u64, at, lasts, what }));
     faults
 }
 
@@ -218,11 +224,11 @@ mod tests {
     }
 
     #[test]
-    fn regions_add_losses_and_cuts_to_the_plan_and_leave_the_rest_as_it_is() {
+    fn regions_add_their_faults_to_the_plan_and_leave_the_rest_as_it_is() {
         for seed in 1..=40 {
             let (plain, with) = (scene(seed, "").faults, scene(seed, "regions").faults);
             let added: BTreeSet<&str> = with.strip_prefix(&plain[..]).unwrap().iter().map(|fault| fault.what.kind()).collect();
-            assert_eq!(added, ["region-cut", "region-lost"].into(), "seed {seed}");
+            assert_eq!(added, ["drain-region", "region-cut", "region-lost"].into(), "seed {seed}");
         }
     }
 }

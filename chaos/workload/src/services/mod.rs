@@ -1,7 +1,8 @@
 //! The last check of a test: all services must work on each living node, without a restart. I27 judges its results.
 //!
 //! Each node answers the API and executes an `http` step. Then the nodes lead in turn, and the services of leaders are tried. A
-//! service counts for a node only if that led in one term from before the try until after it.
+//! service counts for a node only if that led in one term from before the try until after it. Steps stay in the region of their
+//! leader, so the `http` step of a node in another region waits until that region leads.
 //!
 //! Invariant: workers and leaders are first tried as the faults have left them. A drain or a new term could revive a dead service.
 //!
@@ -79,7 +80,8 @@ impl LastCheck<'_> {
     /// Tries the services until one fails. If none does, it leaves no definition, open run or drain behind.
     pub async fn run(&self) -> Vec<ServiceCheck> {
         let probes = Probes { check: self, marks: AtomicU64::new(0) };
-        let mut round = Round { check: self, probes, open: BTreeSet::new(), drained: None, favoured: None, results: Vec::new() };
+        let mut round =
+            Round { check: self, probes, open: BTreeSet::new(), idle: BTreeSet::new(), drained: None, favoured: None, results: Vec::new() };
         if let Err(error) = Box::pin(round.run()).await {
             round.results.push(result(0, "api", Err(error)));
         }
@@ -92,12 +94,20 @@ fn result(node: u64, service: &str, tried: anyhow::Result<()>) -> ServiceCheck {
     ServiceCheck { node, service: service.to_owned(), outcome }
 }
 
+/// True if two nodes are in one region, or neither has any.
+fn same_region(status: &Status, one: u64, other: u64) -> bool {
+    let region = |id: u64| status.nodes.iter().find(|node| node.node_id == id).and_then(|node| node.labels.get("region"));
+    region(one) == region(other)
+}
+
 /// The progress of a check.
 struct Round<'a> {
     check: &'a LastCheck<'a>,
     probes: Probes<'a>,
     /// The roles in which nodes are still to be tried.
     open: BTreeSet<(u64, Role)>,
+    /// The nodes that are still to execute an `http` step.
+    idle: BTreeSet<u64>,
     drained: Option<u64>,
     favoured: Option<u64>,
     results: Vec<ServiceCheck>,
@@ -126,10 +136,11 @@ impl Round<'_> {
         }
 
         self.probes.prepare(is_new).await?;
+        self.idle.clone_from(&active);
         let starts = join_all(places.values().map(|place| self.probes.start_at(*place)));
-        let (starts, workers) = join(starts, self.probes.workers(&active)).await;
+        let (starts, workers) = join(starts, self.try_workers(&status)).await;
         self.results.extend(places.keys().zip(starts).map(|(node, tried)| result(*node, "api", tried)));
-        self.results.extend(workers.into_iter().map(|(node, tried)| result(node, "http", tried)));
+        self.note_workers(workers?);
         self.try_leaders().await?;
         for node in active {
             self.let_lead(node).await?;
@@ -141,7 +152,33 @@ impl Round<'_> {
         for (node, role) in self.open.clone() {
             self.close(node, role, &outcome);
         }
+        self.results.extend(self.idle.iter().map(|node| ServiceCheck {
+            node: *node,
+            service: "http".to_owned(),
+            outcome: Checked::NotNear,
+        }));
         self.probes.clean_up(is_new).await
+    }
+
+    /// Lets the idle nodes in the regions of the leaders execute an `http` step. A failure counts only if the region still leads.
+    async fn try_workers(&self, before: &Status) -> anyhow::Result<Vec<(u64, anyhow::Result<()>)>> {
+        let is_near =
+            |status: &Status, node: u64| status.shards.iter().any(|shard| shard.shard > 0 && same_region(status, shard.leader_node, node));
+        let is_due = |node: &u64| is_near(before, *node) && self.favoured.is_none_or(|favoured| same_region(before, favoured, *node));
+        let near: BTreeSet<u64> = self.idle.iter().copied().filter(is_due).collect();
+        let mut tried = if near.is_empty() { Vec::new() } else { self.probes.workers(&near).await };
+        if tried.iter().any(|(_, tried)| tried.is_err()) {
+            let after = self.check.until(|_| true).await?;
+            tried.retain(|(node, tried)| tried.is_ok() || is_near(&after, *node));
+        }
+        Ok(tried)
+    }
+
+    fn note_workers(&mut self, tried: Vec<(u64, anyhow::Result<()>)>) {
+        for (node, tried) in tried {
+            self.idle.remove(&node);
+            self.results.push(result(node, "http", tried));
+        }
     }
 
     fn has_failed(&self) -> bool {
@@ -223,6 +260,10 @@ impl Round<'_> {
     async fn try_role(&mut self, role: Role) -> anyhow::Result<()> {
         let before = self.check.until(|_| true).await?;
         let count = before.shards.last().map_or(1, |shard| shard.shard);
+        if role == Role::Shard {
+            let workers = self.try_workers(&before).await?;
+            self.note_workers(workers);
+        }
         // Beside a favoured node, other leaders may refuse starts.
         let open = self.open.iter().filter(|(node, open)| *open == role && self.favoured.is_none_or(|favoured| favoured == *node));
         let led: Vec<_> = open.filter_map(|(node, _)| role.led(&before, *node)).collect();

@@ -6,6 +6,7 @@ mod compare;
 mod erase;
 pub(crate) mod moves;
 pub(crate) mod nodes;
+pub(crate) mod regions;
 pub(crate) mod restore;
 pub(crate) mod wait;
 
@@ -184,6 +185,9 @@ fn tables(status: &GetClusterStatusResponse) -> String {
         ("Shards", summary(status)),
         ("Groups", groups_summary(status)),
         ("Leaders in", status.leader_regions.join(", else ")),
+        ("Drained regions", Vec::from_iter(status.drained_regions.keys().cloned()).join(", ")),
+        ("Survives the loss of", quorus_text::survival(status)),
+        ("Lag", quorus_text::region_lag(status)),
         ("Format", status.format.as_ref().map(format).unwrap_or_default()),
         ("Rules", if status.strict_rules { "strict" } else { "" }.to_owned()),
         ("Unverified approvals", status.unverified_approvals.as_ref().map(approvals).unwrap_or_default()),
@@ -208,7 +212,8 @@ fn tables(status: &GetClusterStatusResponse) -> String {
     let unfit: String = groups.iter().flat_map(unfit_node_lines).collect();
     let problem_lines =
         |node: &NodeStatus| node.problems.iter().map(|problem| format!("Node {}: {problem}.\n", node.node_id)).collect::<String>();
-    let problems: String = status.nodes.iter().map(problem_lines).collect();
+    let warning = quorus_text::region_warning(status).map(|warning| format!("{warning}.\n"));
+    let problems: String = status.nodes.iter().map(problem_lines).chain(warning).collect();
     let parts = [stop(status), head, problems, nodes, shards, unfit, moves::table(&status.moves), workers];
     parts.iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join("\n")
 }

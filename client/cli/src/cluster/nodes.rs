@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use quorus_sdk::{
     Client,
-    v1::{ChangeNodeRequest, GetClusterStatusResponse, NodeChange, NodeState, NodeStatus},
+    v1::{ChangeNodeRequest, ChangeNodeResponse, GetClusterStatusResponse, NodeChange, NodeState, NodeStatus},
 };
 
 use super::{
@@ -91,16 +91,28 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         let client = client::connect_to_wait(globals, None)?;
         let before = client.cluster_status().await?;
         let answer = client.change_node(request.clone()).await?;
+        warn_of_losses(globals, change, node, &answer);
         (answer, wait::until(globals, &name(change, node), until_done(&client, globals, &request, &before)).await?)
     } else {
         let answer = client::connect(globals)?.change_node(request).await?;
-        (answer, format!("node {node} {}", told(change, answer.changed, dry_run)))
+        warn_of_losses(globals, change, node, &answer);
+        let text = format!("node {node} {}", told(change, answer.changed, dry_run));
+        (answer, text)
     };
     if globals.output == Format::Table {
         term::remark(globals, &text);
         return Ok(());
     }
     term::print_as(globals, || render::value(&answer), String::new)
+}
+
+/// Names the regions and zones whose loss the cluster survives now, but not after a change of a node.
+fn warn_of_losses(globals: &Globals, change: NodeChange, node: u64, answer: &ChangeNodeResponse) {
+    if answer.endangered.is_empty() {
+        return;
+    }
+    let when = if change == NodeChange::Drain { format!("while node {node} is stopped") } else { format!("without node {node}") };
+    term::warn(globals, &[format!("{when}, the cluster would not survive the loss of: {}", quorus_text::place_names(&answer.endangered))]);
 }
 
 /// Removes a node from the cluster, even if the node does not answer. Waits until that is done.

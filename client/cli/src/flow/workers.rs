@@ -6,7 +6,7 @@ use quorus_sdk::v1;
 use super::queues::{missing, stopped};
 use crate::{
     base::{Failure, Globals, client},
-    output::{render, table::table, term, text::age},
+    output::{render, table::table_with, term, text::age},
 };
 
 #[derive(Debug, Subcommand)]
@@ -40,8 +40,8 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let answer = client.list_workers(v1::ListWorkersRequest { queue }).await?;
             missing(&answer.missing_nodes);
             term::remark_if_empty(globals, &answer.workers, "no workers; see `quorus worker exec`");
-            let header = ["WORKER", "NODE", "QUEUES", "LABELS", "IN USE", "CAPACITY", "AGE", "STATE"];
-            term::print_as(globals, || render::value(&answer), || table(header, answer.workers.iter().map(row)))
+            let header = ["WORKER", "NODE", "REGION", "QUEUES", "LABELS", "IN USE", "CAPACITY", "AGE", "STATE"];
+            term::print_as(globals, || render::value(&answer), || table_with(header, &["REGION"], answer.workers.iter().map(row)))
         }
         Command::Drain { name, reason } => {
             let answer = client.drain_worker(v1::DrainWorkerRequest { name: name.clone(), reason, principal: None }).await?;
@@ -56,7 +56,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     }
 }
 
-fn row(worker: &v1::WorkerInfo) -> [String; 8] {
+fn row(worker: &v1::WorkerInfo) -> [String; 9] {
     let labels: Vec<_> = worker.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let here = !worker.incarnation.is_empty();
     let state = match (&worker.drained, here) {
@@ -68,6 +68,7 @@ fn row(worker: &v1::WorkerInfo) -> [String; 8] {
     [
         worker.name.clone(),
         if here { worker.node_id.to_string() } else { "-".to_owned() },
+        worker.region.clone(),
         worker.queues.join(","),
         labels.join(","),
         number(worker.in_use),

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -205,6 +206,8 @@ func clusterOf(all ...metadata.MD) string {
 	return ""
 }
 
+var ofProxy = regexp.MustCompile(`HTTP status code received from server: (408|429|5\d\d)`)
+
 func (n *Node) errorOf(c *channel, err error, unsent bool) *APIError {
 	s := status.Convert(err)
 	if len(s.Proto().GetDetails()) > 0 {
@@ -216,6 +219,12 @@ func (n *Node) errorOf(c *channel, err error, unsent bool) *APIError {
 	case unsent && distrust != nil && *distrust != nil:
 		failure.Reason, failure.Message = "NOT_TRUSTED", "the certificate of "+n.Address+" is not trusted: "+(*distrust).Error()
 	// grpc-go tells these causes only in its messages.
+	case strings.Contains(s.Message(), "HTTP status code received from server: 413"):
+		message := "a proxy has refused the request as too large (HTTP 413); raise its limit, in nginx `client_max_body_size`"
+		return &APIError{Code: codes.InvalidArgument, Reason: "PAYLOAD_TOO_LARGE", Message: message}
+	case ofProxy.MatchString(s.Message()):
+		failure.Message = n.Address + ": a proxy has answered with HTTP " + ofProxy.FindStringSubmatch(s.Message())[1]
+	case strings.Contains(s.Message(), "without sending trailers"):
 	case strings.Contains(s.Message(), "HTTP status code received from server: 4"), strings.Contains(s.Message(), "looked like an HTTP/1.1 header"):
 		failure.Reason, failure.unsent = "NOT_GRPC", true
 		failure.Message = n.Address + " does not speak gRPC: it is the HTTP port of a node, or no node at all"

@@ -118,6 +118,9 @@ func (n *Nodes) All() []*Node {
 	return n.all
 }
 
+// Region returns the region whose nodes are preferred, or an empty text.
+func (n *Nodes) Region() string { return n.settings.Region }
+
 // Nearest returns the nodes of the region that serve, or else all.
 func (n *Nodes) Nearest() []*Node {
 	n.mu.Lock()

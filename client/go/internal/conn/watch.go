@@ -26,6 +26,7 @@ func IsFinal(status quorusv1.RunStatus) bool {
 func (n *Nodes) Watch(ctx context.Context, first *quorusv1.WatchRunRequest, timeout time.Duration) iter.Seq2[*quorusv1.WatchRunResponse, error] {
 	return func(yield func(*quorusv1.WatchRunResponse, error) bool) {
 		request := proto.CloneOf(first)
+		request.KeepAlive = true
 		t := n.newTries(ctx, Limits{Timeout: timeout, Idempotent: true})
 		defer t.end()
 		err := t.begin()
@@ -81,6 +82,9 @@ func (t *tries) watch(request *quorusv1.WatchRunRequest, yield func(*quorusv1.Wa
 		}
 		t.answered(len(item.Events) > 0)
 		run := item.Run
+		if run == nil && len(item.Events) == 0 {
+			continue
+		}
 		if request.RunUid == "" {
 			request.RunUid = run.GetRunUid()
 		}

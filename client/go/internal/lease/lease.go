@@ -26,6 +26,9 @@ const (
 	logDelay = time.Second
 	// maxOver ended leases are remembered, so that a late copy of a task is not executed.
 	maxOver = 16 << 10
+	// An outcome of largeOutcome bytes may be what breaks streams. It is postponed once it was sent on maxStreams of them.
+	largeOutcome = 64 << 10
+	maxStreams   = 2
 )
 
 // Actions is what the rules tell the worker to do. An action must not call the [Table].
@@ -41,6 +44,8 @@ type Actions interface {
 	Refused(lease string, number int, why string)
 	// LeaveNode says that the node does not answer heartbeats.
 	LeaveNode()
+	// Postponed says that an outcome of this size was lost with two streams. A proxy may refuse it.
+	Postponed(bytes int)
 }
 
 // Checkpoint has a value, or an append to a journal. Both travel in the same way.
@@ -55,6 +60,8 @@ type held struct {
 	deadline time.Duration
 	// outcome is set when the attempt has ended. It is sent until a node acknowledges it.
 	outcome *quorusv1.TaskOutcome
+	// streams counts those on which the outcome was sent.
+	streams int
 	// checkpoint is the newest one, until it is known to be stored. checkpointSent is about this stream.
 	checkpoint       *Checkpoint
 	checkpointSent   bool
@@ -97,6 +104,9 @@ type Table struct {
 	over  map[string]bool
 	// overQueue has the same leases, the oldest first.
 	overQueue []string
+	// postponed has the outcomes that wait on this stream, the smallest first. That one is sent at postponedUntil.
+	postponed      []*quorusv1.TaskOutcome
+	postponedUntil time.Duration
 
 	leaseTime, interval time.Duration
 	connected           bool
@@ -159,6 +169,12 @@ func (t *Table) NextTick() time.Duration {
 func (t *Table) Tick(now time.Duration) {
 	t.stopExpired(now)
 	t.heartbeatIfDue(now)
+	if t.connected && len(t.postponed) > 0 && t.postponedUntil <= now {
+		if h := t.held[string(t.postponed[0].Lease)]; h != nil {
+			t.report(h)
+		}
+		t.postponed, t.postponedUntil = slices.Delete(t.postponed, 0, 1), now+t.interval
+	}
 	silent := false
 	for _, b := range t.beats {
 		if b.awaited && b.sentAt+t.silence() <= now {
@@ -175,9 +191,19 @@ func (t *Table) Registered(now, leaseTime, interval time.Duration) {
 	t.leaseTime = cmp.Or(leaseTime, t.leaseTime)
 	t.interval = min(cmp.Or(interval, t.leaseTime/3), t.leaseTime/2)
 	t.connected = true
+	t.postponed, t.postponedUntil = nil, now+t.interval
 	for _, lease := range t.names() {
-		t.report(t.held[lease])
+		h := t.held[lease]
+		if h.streams < maxStreams || proto.Size(h.outcome) < largeOutcome {
+			t.report(h)
+			continue
+		}
+		if h.streams == maxStreams {
+			t.actions.Postponed(proto.Size(h.outcome))
+		}
+		t.postponed = append(t.postponed, h.outcome)
 	}
+	slices.SortStableFunc(t.postponed, func(one, other *quorusv1.TaskOutcome) int { return proto.Size(one) - proto.Size(other) })
 	if len(t.held) > 0 {
 		t.regularAt = now
 		t.heartbeat(now)
@@ -381,6 +407,7 @@ func (t *Table) report(h *held) {
 	if h.outcome == nil {
 		return
 	}
+	h.streams++
 	if h.logs.bytes() > 0 {
 		// Nodes accept no lines after the outcome. This heartbeat needs no answer.
 		t.lastBeat++

@@ -65,6 +65,8 @@ func (r *recorder) Refused(lease string, number int, _ string) {
 	r.note("refused", object{"lease": lease, "number": number})
 }
 
+func (r *recorder) Postponed(int) { r.actions = append(r.actions, "postponed") }
+
 func (r *recorder) LeaveNode() { r.actions = append(r.actions, "leave_node") }
 
 type times struct {

@@ -76,6 +76,10 @@ calls! {
         /// Drains, removes or replaces a node, or takes that back. Returns once the change is recorded;
         /// [`Client::cluster_status`] shows its progress. Safe to repeat.
         change_node(ChangeNodeRequest, principal) -> ChangeNodeResponse;
+        /// Moves the leaderships out of a region, and gives its workers no more tasks.
+        drain_region(DrainRegionRequest, principal) -> DrainRegionResponse;
+        /// Ends the drain of a region.
+        undrain_region(UndrainRegionRequest, principal) -> UndrainRegionResponse;
     }
 
     definition_service_client::DefinitionServiceClient {

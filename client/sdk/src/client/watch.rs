@@ -44,6 +44,7 @@ impl Client {
     pub fn watch_run(&self, mut request: WatchRunRequest) -> RunWatch {
         fill::namespace(self, &mut request.namespace);
         request.from_sequence = request.from_sequence.max(1);
+        request.keep_alive = true;
         let view = self.inner.nodes.view();
         let (rotation, patience) = (self.rotation(&view), self.options().timeout);
         RunWatch { client: self.clone(), request, stream: None, view, rotation, patience, outage: None, credential: None, ended: false }

@@ -122,7 +122,7 @@ impl Worker {
 impl WorkerBuilder {
     /// Sets the region of the worker. It then learns the nodes of the cluster from the cluster, and
     /// connects to one whose label `region` has this value. The endpoints are used if none of those
-    /// answers. Default: `QUORUS_REGION` in the environment, or none.
+    /// answers. It is also the worker's label `region`, unless that is set. Default: `QUORUS_REGION` in the environment, or none.
     pub fn region(mut self, region: impl Into<String>) -> Self {
         self.region = Some(region.into());
         self
@@ -259,6 +259,9 @@ impl WorkerBuilder {
         }
         let concurrency = u32::try_from(self.concurrency).unwrap_or(u32::MAX);
         let mut labels = self.labels;
+        if let Some(region) = self.region.as_ref().filter(|region| !region.is_empty()) {
+            labels.entry(quorus_proto::REGION_LABEL.to_owned()).or_insert_with(|| region.clone());
+        }
         if !self.prices.is_empty() {
             labels.insert(quorus_proto::PRICES_LABEL.to_owned(), self.prices.iter().map(Price::unit).collect::<Vec<_>>().join(" "));
         }

@@ -422,6 +422,12 @@ impl Driver {
                         running.checkpoints.send_modify(|known| known.refused = Some((number, why)));
                     }
                 }
+                Action::Postponed { bytes, .. } => {
+                    warn!(target: LOG, node = link.address(),
+                        "an outcome of {bytes} bytes was lost with two streams, so a proxy may refuse it. It is tried again between other \
+                         tasks. Raise the limit of the proxy; in nginx, set `client_max_body_size 0`"
+                    );
+                }
                 Action::LeaveNode => {
                     self.silent_nodes += 1;
                     if self.silent_nodes == 1 {

@@ -18,7 +18,7 @@ type Request = Pick<WatchRunRequest, "namespace" | "runId" | "runUid" | "fromSeq
  * once and in order. `limits.timeoutMs` is the longest time without any node.
  */
 export async function* watchRun(nodes: Nodes, first: Request, limits: Limits): AsyncGenerator<WatchRunResponse> {
-  const request = create(WatchRunRequestSchema, { ...first });
+  const request = create(WatchRunRequestSchema, { ...first, keepAlive: true });
   using tries = new Tries(nodes, limits);
   await tries.begin();
   for (;;) {
@@ -48,6 +48,7 @@ export async function* watchRun(nodes: Nodes, first: Request, limits: Limits): A
         if (last) request.fromSequence = last.sequence + 1n;
         tries.answered(last !== undefined);
         const { run } = item;
+        if (!run && !last) continue;
         if (run) {
           request.runUid ||= run.runUid;
           if (run.runUid !== request.runUid) {

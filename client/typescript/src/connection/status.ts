@@ -38,6 +38,14 @@ export function errorOf({ code, details, metadata }: StatusObject, address: stri
   if (encoded instanceof Uint8Array) return new ApiError(Status[code] as Code, details, decodeDetails(encoded));
 
   // grpc-js tells the causes below only in its messages.
+  const [, ofProxy] = /^Received HTTP status code (408|413|429|5\d\d)/.exec(details) ?? [];
+  if (ofProxy === "413") {
+    const message = "a proxy has refused the request as too large (HTTP 413); raise its limit";
+    return new ApiError("INVALID_ARGUMENT", `${message}, in nginx \`client_max_body_size\``, {
+      reason: "PAYLOAD_TOO_LARGE",
+    });
+  }
+  if (ofProxy) return new TransportError(`${address}: a proxy has answered with HTTP ${ofProxy}`);
   if (details.startsWith("Received HTTP status code 4")) {
     const message = `${address} does not speak gRPC: it is the HTTP port of a node, or no node at all (${details})`;
     return new TransportError(message, { reason: "NOT_GRPC", maybeSent: false });

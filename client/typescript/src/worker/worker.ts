@@ -144,13 +144,14 @@ export class Worker implements AsyncDisposable {
     // A file that can't be read is a mistake now. Later it may be in the middle of being replaced.
     currentKey(this.#settings);
     const { queues = [], concurrency = 1, labels = {}, shutdownGraceMs = 30_000 } = this.#options;
+    const { region } = this.#settings;
     const named = [...this.#tasks.values()].map(({ queue }) => queue ?? "default");
     const data = {
       settings: this.#settings,
       name: this.#name,
       queues: [...new Set(queues.length > 0 ? queues : named)],
       concurrency,
-      labels: { "quorus.sdk": `typescript/${VERSION}`, ...labels },
+      labels: { "quorus.sdk": `typescript/${VERSION}`, ...(region ? { region } : {}), ...labels },
       taskTypes: [...this.#tasks.keys()],
       shutdownGraceMs,
     };

@@ -97,6 +97,13 @@ impl ClusterService for Api {
                 .flat_map(|cluster| context.planner.moves(cluster).into_iter().map(|planned| node_change::move_to_proto(cluster, planned)))
                 .collect(),
             leader_regions: cluster.as_ref().map(|cluster| cluster.leader_regions.clone()).unwrap_or_default(),
+            losses: cluster.as_ref().map(|cluster| node_change::losses(context, cluster)).unwrap_or_default(),
+            majority_region: cluster.as_ref().and_then(|cluster| cluster.majority_region()).unwrap_or_default().to_owned(),
+            drained_regions: cluster
+                .iter()
+                .flat_map(|cluster| &cluster.drained_regions)
+                .map(|(region, by)| (region.clone(), switched(by)))
+                .collect(),
             nodes_awaited: cluster.as_ref().map_or(0, |cluster| cluster.nodes_awaited),
             splits_pending: cluster.as_ref().map_or(0, |cluster| u32::try_from(context.planner.splits_pending(cluster)).unwrap_or(0)),
         }))
@@ -146,6 +153,16 @@ impl ClusterService for Api {
         Ok(Response::new(answer))
     }
 
+    async fn drain_region(&self, request: Request<v1::DrainRegionRequest>) -> Reply<v1::DrainRegionResponse> {
+        let changed = self.drain_a_region(&RequestContext::of(&request), request.into_inner()).await?;
+        Ok(Response::new(v1::DrainRegionResponse { changed }))
+    }
+
+    async fn undrain_region(&self, request: Request<v1::UndrainRegionRequest>) -> Reply<v1::UndrainRegionResponse> {
+        let changed = self.undrain_a_region(&RequestContext::of(&request), request.into_inner()).await?;
+        Ok(Response::new(v1::UndrainRegionResponse { changed }))
+    }
+
     async fn list_nodes(&self, _: Request<v1::ListNodesRequest>) -> Reply<v1::ListNodesResponse> {
         let context = &self.context;
         let Some(cluster) = context.system.cluster() else { return Ok(Response::new(v1::ListNodesResponse::default())) };
@@ -163,8 +180,7 @@ impl ClusterService for Api {
 
     async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Reply<v1::ChangeNodeResponse> {
         let request_context = RequestContext::of(&request);
-        let changed = self.change_node_state(&request_context, request.into_inner()).await?;
-        Ok(Response::new(v1::ChangeNodeResponse { changed }))
+        self.change_node_state(&request_context, request.into_inner()).await.map(Response::new)
     }
 
     async fn finalize_format(&self, request: Request<v1::FinalizeFormatRequest>) -> Reply<v1::FinalizeFormatResponse> {

@@ -8,6 +8,7 @@ pub(crate) mod last_mark;
 pub(crate) mod node_change;
 mod node_problems;
 pub(crate) mod node_service;
+mod region_change;
 mod replica_comparison;
 pub(crate) mod replica_export;
 pub(crate) mod restore_service;

@@ -1,13 +1,11 @@
 //! Drains, removes and replaces nodes, or takes that back, and reports the progress.
 
-use std::collections::BTreeSet;
-
 use quorus_node_cluster::members::{Move, Reason, Refusal, refuse};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
-    system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
+    system::{ClusterInfo, MembersChange, NodeState, Place, SystemAnswer, SystemCommand},
 };
 use quorus_proto::v1::{self, MoveReason, NodeChange};
 use tonic::{Code, Status};
@@ -15,8 +13,12 @@ use tonic::{Code, Status};
 use crate::Api;
 
 impl Api {
-    /// Changes the state of a node. Returns false if the node already had it.
-    pub(crate) async fn change_node_state(&self, request_context: &RequestContext, request: v1::ChangeNodeRequest) -> Result<bool, Status> {
+    /// Changes the state of a node. The answer says whether the node already had it.
+    pub(crate) async fn change_node_state(
+        &self,
+        request_context: &RequestContext,
+        request: v1::ChangeNodeRequest,
+    ) -> Result<v1::ChangeNodeResponse, Status> {
         let context = &self.context;
         let _permit = context.admission.change()?;
         let change = request.change();
@@ -41,51 +43,32 @@ impl Api {
             (_, Some(now)) => now == state,
         };
         if is_so {
-            return Ok(false);
+            return Ok(v1::ChangeNodeResponse::default());
         }
         let is_lost = change == NodeChange::Replace;
         if let Some(refusal) = refuse(&cluster, node, state, is_lost, |node| context.planner.health(node)) {
             return Err(refused(&refusal));
         }
         check_reason(context, &reason)?;
+        let endangered = context.planner.endangered(&cluster, &context.host, node, state).into_iter().map(place_to_proto).collect();
+        let changed = v1::ChangeNodeResponse { changed: true, endangered };
         if dry_run {
-            return Ok(true);
+            return Ok(changed);
         }
         let change = MembersChange::SetState { node, state, principal: from_proto::principal(principal), reason };
         match context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await? {
-            SystemAnswer::ClusterChanged { changed: true } => Ok(true),
+            SystemAnswer::ClusterChanged { changed: true } => Ok(changed),
             SystemAnswer::ClusterChanged { changed: false } => {
                 // Another request changed the node first. It did the same, or it made this change impossible.
                 context.port.read_barrier().await?;
                 let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
                 match refuse(&cluster, node, state, is_lost, |node| context.planner.health(node)) {
                     Some(refusal) if cluster.state_of(node) != Some(state) => Err(refused(&refusal)),
-                    _ => Ok(false),
+                    _ => Ok(v1::ChangeNodeResponse::default()),
                 }
             }
             _ => Err(errors::outcome_unknown()),
         }
-    }
-
-    /// Changes the regions in which leaders should be.
-    pub(crate) async fn change_leader_regions(
-        &self,
-        request_context: &RequestContext,
-        mut regions: Vec<String>,
-    ) -> Result<v1::SetLeaderRegionsResponse, Status> {
-        let context = &self.context;
-        // An empty name stands for no region: `quorus cluster set leader-regions ""`. A region counts where it is named first.
-        let mut named = BTreeSet::new();
-        regions.retain(|region| !region.is_empty() && named.insert(region.clone()));
-        let _permit = context.admission.change()?;
-        context.port.read_barrier().await?;
-        let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        needs_format_3(&cluster)?;
-        let is_known = |region: &String| cluster.nodes.values().any(|node| node.labels.get("region") == Some(region));
-        let unknown = regions.iter().filter(|region| !is_known(region)).cloned().collect();
-        let change = MembersChange::SetLeaderRegions { regions };
-        let changed = cluster_changed(&context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await?)?;
-        Ok(v1::SetLeaderRegionsResponse { changed, unknown })
     }
 }
 
@@ -109,7 +92,7 @@ pub(crate) fn cluster_changed(answer: &SystemAnswer) -> Result<bool, Status> {
 }
 
 /// Refuses a change that older formats can't store.
-fn needs_format_3(cluster: &ClusterInfo) -> Result<(), Status> {
+pub(super) fn needs_format_3(cluster: &ClusterInfo) -> Result<(), Status> {
     errors::check_format("nodes and regions can be changed", Format::V3, cluster.format)
 }
 
@@ -136,6 +119,21 @@ pub(crate) fn state_to_proto(cluster: &ClusterInfo, node: u64) -> v1::NodeState 
     }
 }
 
+fn place_to_proto(Place { region, zone }: Place) -> v1::Place {
+    v1::Place { region, zone }
+}
+
+/// What the loss of each region and zone would stop now.
+pub(super) fn losses(context: &ServiceContext, cluster: &ClusterInfo) -> Vec<v1::PlaceLoss> {
+    let shards = |group: u32| if group == 0 { 0..1 } else { cluster.shards_of(group) };
+    let losses = context.planner.losses(cluster, &context.host).into_iter().map(|(place, groups)| v1::PlaceLoss {
+        place: Some(place_to_proto(place)),
+        survived: groups.is_empty(),
+        stopped_shards: groups.into_iter().flat_map(shards).collect(),
+    });
+    losses.collect()
+}
+
 /// Converts a move of a replica.
 pub(crate) fn move_to_proto(cluster: &ClusterInfo, planned: Move) -> v1::ReplicaMove {
     let reason = match planned.reason {
@@ -145,6 +143,7 @@ pub(crate) fn move_to_proto(cluster: &ClusterInfo, planned: Move) -> v1::Replica
         Reason::Missing => MoveReason::Missing,
         Reason::Balance => MoveReason::Balance,
         Reason::Spread => MoveReason::Spread,
+        Reason::Majority => MoveReason::Majority,
     };
     v1::ReplicaMove {
         shard: planned.shard,

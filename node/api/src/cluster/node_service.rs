@@ -5,7 +5,7 @@ use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_node_base::{
@@ -41,6 +41,8 @@ pub struct Prober {
     support: OwnSupport,
     system: SystemStore,
     running: Arc<OnceLock<Running>>,
+    /// The nodes without which this data folder was recovered.
+    lost: Arc<BTreeSet<u64>>,
 }
 
 /// The parts of a node that exist once it has a cluster.
@@ -77,7 +79,15 @@ impl Prober {
             support,
             system,
             running: Arc::default(),
+            lost: Arc::default(),
         }
+    }
+
+    /// Tells these nodes that they were removed, even before group 0 has recorded that. Otherwise this node would confirm their
+    /// start, and they would be a second cluster.
+    #[must_use]
+    pub fn without(self, lost: BTreeSet<u64>) -> Self {
+        Self { lost: Arc::new(lost), ..self }
     }
 
     /// Called when this node is about to stop. From then on, probes fail, so that other nodes transfer no leadership
@@ -173,10 +183,14 @@ impl NodeService for Prober {
             damaged_shards: self.fitness.damaged(),
             data: is_ours.then(|| self.fitness.data()),
             time_zone_data: zones::version().to_owned(),
-            removed: is_ours && cluster.as_ref().is_some_and(|cluster| cluster.has_removed(request.node_id)),
+            removed: is_ours
+                && (self.lost.contains(&request.node_id) || cluster.as_ref().is_some_and(|cluster| cluster.has_removed(request.node_id))),
             workers: running.map_or(0, |running| u32::try_from(running.gateway.view().len()).unwrap_or(u32::MAX)),
-            drained: cluster.is_some_and(|cluster| cluster.is_drained(identity.node_id, self.folder.boot_id())),
+            drained: cluster.is_some_and(|cluster| {
+                cluster.is_drained(identity.node_id, self.folder.boot_id()) || cluster.is_in_drained_region(identity.node_id)
+            }),
             disk_unfit: disk.is_unfit,
+            has_replicas_open: running.is_some_and(|running| running.host.group(quorus_node_state::system::SYSTEM_GROUP).is_some()),
             condition: running.filter(|_| is_ours).map(|running| condition(disk, &running.host, self.system.revision())),
         }))
     }

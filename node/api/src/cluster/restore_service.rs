@@ -82,6 +82,7 @@ impl RestoreService for Api {
         let message = request.into_inner();
         let _permit = self.context.admission.change()?;
         self.must_not_be_replaced().await?;
+        self.must_not_be_recovering()?;
         if let Some(held) = self.context.system.held() {
             skip_paused(&self.context, &request_context, held.since).await?;
         }
@@ -96,6 +97,16 @@ impl RestoreService for Api {
 }
 
 impl Api {
+    /// Refuses a release before a recovery is recorded, because the recovery would hold the cluster again.
+    fn must_not_be_recovering(&self) -> Result<(), Status> {
+        let recovery = quorus_node_cluster::recover::stored(&*self.context.disk).map_err(|error| errors::internal(&error))?;
+        let cluster = self.context.system.cluster().unwrap_or_default();
+        if recovery.is_some_and(|recovery| recovery.holds && recovery.lost.iter().any(|node| cluster.nodes.contains_key(node))) {
+            return Err(errors::no_leader(0));
+        }
+        Ok(())
+    }
+
     /// Refuses to release this cluster while another one that was restored from its backup may execute the same runs.
     async fn must_not_be_replaced(&self) -> Result<(), Status> {
         let context = &self.context;

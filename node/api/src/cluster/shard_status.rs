@@ -27,7 +27,8 @@ pub(crate) async fn all(context: &ServiceContext, request_context: &RequestConte
         shards.push(v1::ShardStatus { shard: number, ..known.unwrap_or_else(|| of_group(context, cluster, group)) });
     }
     if !request_context.forwarded {
-        complete(context, request_context, &mut shards).await;
+        let has_two_regions = cluster.is_some_and(|cluster| cluster.two_regions().is_some());
+        complete(context, request_context, &mut shards, has_two_regions).await;
     }
     shards
 }
@@ -62,7 +63,11 @@ fn of_group(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: Grou
         state => state,
     };
     let led = matches!(state, ShardState::Led | ShardState::Differs);
+    let lags = cluster.and_then(ClusterInfo::two_regions).into_iter().flat_map(|_| context.planner.lags(shard, &known));
+    let lags =
+        lags.map(|lag| v1::ReplicaLag { node_id: lag.node, entries: lag.entries, time: lag.time.and_then(|time| time.try_into().ok()) });
     v1::ShardStatus {
+        lags: lags.collect(),
         shard,
         leader_node: known.leader.filter(|_| led).unwrap_or(0),
         term: known.term,
@@ -76,28 +81,20 @@ fn of_group(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: Grou
     }
 }
 
-/// Asks other nodes about the shards whose replica on this node is missing or does not run.
-async fn complete(context: &ServiceContext, request_context: &RequestContext, shards: &mut [v1::ShardStatus]) {
-    let is_unknown = |status: &&mut v1::ShardStatus| {
+/// Asks other nodes about the shards whose replica on this node is missing or does not run. `with_lags` also asks the leaders.
+async fn complete(context: &ServiceContext, request_context: &RequestContext, shards: &mut [v1::ShardStatus], with_lags: bool) {
+    let is_unknown = |status: &v1::ShardStatus| {
         context
             .host
             .group(status.group())
             .is_none_or(|group| !status.healthy && (group.is_failing() || status.unfit_nodes.contains(&context.node_id)))
     };
-    let elsewhere: Vec<_> = shards.iter_mut().filter(is_unknown).collect();
     let holder = |status: &v1::ShardStatus| {
         let other = || status.replica_nodes.iter().copied().find(|node| context.liveness.seen(*node).is_some());
         context.holder_of(status.shard).filter(|node| *node != context.node_id).or_else(other)
     };
-    let holders: BTreeSet<NodeId> = elsewhere.iter().filter_map(|status| holder(status)).collect();
-    let asked = holders.into_iter().filter_map(|node| {
-        let channel = context.peers.channel(node).ok()?;
-        let request = request_context.forward(v1::GetClusterStatusRequest {});
-        let ask = async move { ClusterServiceClient::new(channel).get_cluster_status(request).await };
-        Some(async move { tokio::time::timeout(TELLS_WITHIN, ask).await.ok()?.ok() })
-    });
-    let answers = futures::future::join_all(asked).await;
-    let told = answers.into_iter().flatten().flat_map(|answer| answer.into_inner().shards);
+    let holders = shards.iter().filter(|status| is_unknown(status)).filter_map(holder).collect();
+    let told = ask(context, request_context, holders).await;
     // A node without a replica of the shard knows less: it reports term 0.
     let mut latest: BTreeMap<u32, v1::ShardStatus> = BTreeMap::new();
     for status in told {
@@ -106,11 +103,33 @@ async fn complete(context: &ServiceContext, request_context: &RequestContext, sh
             *known = status;
         }
     }
-    for status in elsewhere {
+    for status in shards.iter_mut().filter(|status| is_unknown(status)) {
         if let Some(told) = latest.remove(&status.shard).filter(|told| told.term > 0) {
             *status = told;
         }
     }
+    let leaders = shards.iter().filter(|status| with_lags && status.lags.is_empty()).map(|status| status.leader_node);
+    let leaders = leaders.filter(|node| context.liveness.seen(*node).is_some()).collect();
+    for told in ask(context, request_context, leaders).await.filter(|told| !told.lags.is_empty()) {
+        if let Some(status) = shards.get_mut(told.shard as usize) {
+            status.lags = told.lags;
+        }
+    }
+}
+
+/// What these nodes know of the shards from their own replicas.
+async fn ask(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    nodes: BTreeSet<NodeId>,
+) -> impl Iterator<Item = v1::ShardStatus> + use<> {
+    let asked = nodes.into_iter().filter_map(|node| {
+        let channel = context.peers.channel(node).ok()?;
+        let request = request_context.forward(v1::GetClusterStatusRequest {});
+        let ask = async move { ClusterServiceClient::new(channel).get_cluster_status(request).await };
+        Some(async move { tokio::time::timeout(TELLS_WITHIN, ask).await.ok()?.ok() })
+    });
+    futures::future::join_all(asked).await.into_iter().flatten().flat_map(|answer| answer.into_inner().shards)
 }
 
 /// The state of a shard with `replicas` voters, of which `silent` are on nodes that don't answer.

@@ -91,11 +91,12 @@ fn shown_incarnation(incarnation: &str) -> String {
 
 fn here(context: &ServiceContext) -> Vec<v1::WorkerInfo> {
     let flow = context.system.flow();
-    let now = context.clock.now();
+    let (now, cluster) = (context.clock.now(), context.system.cluster().unwrap_or_default());
     let info = |worker: quorus_node_workers::gateway::SessionView| {
         let age = i64::try_from(worker.since.elapsed().as_millis()).unwrap_or(0);
         v1::WorkerInfo {
-            drained: flow.drained_workers.get(&worker.name).map(switched),
+            drained: flow.drained_workers.get(&worker.name).or_else(|| cluster.drained_regions.get(&worker.region)).map(switched),
+            region: worker.region,
             name: worker.name,
             incarnation: shown_incarnation(&worker.incarnation),
             node_id: context.node_id,

@@ -1,7 +1,7 @@
 //! Streams the history of a run: first the recorded events, then new ones, until the run ends.
 //! Served from this node's own replica. If the node falls behind the others, the stream fails, and the client goes on elsewhere.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::Stream;
 use quorus_engine::RunUid;
@@ -18,6 +18,8 @@ use super::{captions, run_view, write_only};
 
 /// Maximum number of events in one message.
 const EVENTS_MAX: usize = 500;
+/// A watch with `keep_alive` gets an empty part after this time without one. Proxies commonly close a stream after 30 to 60 s.
+const QUIET_MAX: Duration = Duration::from_secs(20);
 
 /// The registration and the permit of a watch. Dropping it ends the watch, no matter how its call ends.
 pub(super) struct Watching {
@@ -80,6 +82,7 @@ pub(crate) fn watch(
         return Err(errors::status(Code::FailedPrecondition, reason::RUN_ENDED, message));
     }
     let (next, wants_whole) = (message.from_sequence.max(1), message.whole_run);
+    let keeps_alive = message.keep_alive;
     let watching = Watching::new(context, shard, uid, next, permit);
     let stream = futures::stream::try_unfold(
         (watching, store, next, false, true),
@@ -87,6 +90,7 @@ pub(crate) fn watch(
             if ended {
                 return Ok(None);
             }
+            let quiet_until = tokio::time::Instant::now() + QUIET_MAX;
             loop {
                 if let Some(receiver) = &mut watching.receiver {
                     // Mark the current value as seen before reading, so that events after the read
@@ -129,8 +133,11 @@ pub(crate) fn watch(
                     let response = v1::WatchRunResponse { events: wire, run, as_of: as_of.filter(|_| first), whole_run };
                     return Ok(Some((response, (watching, store, next, ended, false))));
                 }
-                if watching.reached(next).await.is_none() {
-                    return Err(errors::behind());
+                let reached = watching.reached(next);
+                match if keeps_alive { tokio::time::timeout_at(quiet_until, reached).await } else { Ok(reached.await) } {
+                    Ok(Some(())) => {}
+                    Ok(None) => return Err(errors::behind()),
+                    Err(_) => return Ok(Some((v1::WatchRunResponse::default(), (watching, store, next, false, false)))),
                 }
             }
         },

@@ -15,6 +15,9 @@
 //! is unknown which clock is right, and a leader with a wrong clock would record times that can't
 //! be corrected later.
 //!
+//! A cluster can survive the loss of a region that has most of its nodes. So it is enough, too, if all nodes outside of such a
+//! region agree, and no other node disagrees.
+//!
 //! A clock that was confirmed stays trusted while other nodes don't answer, because it continues by
 //! the monotonic clock. One of three nodes that disagrees changes nothing either, because the fault
 //! may be on either side.
@@ -23,7 +26,7 @@
 //! that was right. No shard has actors on this node before a majority has confirmed its clock.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -130,6 +133,8 @@ struct Memory {
     doubt: Option<UntrustedClock>,
     /// The machine's clock at the last comparison, and when that was.
     last: Option<(Timestamp, Instant)>,
+    /// Sets of other nodes that confirm the clock without being a majority.
+    remainders: Vec<BTreeSet<u64>>,
 }
 
 impl ClockBound {
@@ -138,7 +143,7 @@ impl ClockBound {
     pub fn new(clock: Arc<SteadyClock>, nodes: usize, bound: Duration) -> Self {
         let bound_ms = i64::try_from(bound.as_millis()).unwrap_or(i64::MAX);
         let doubt = Some(UntrustedClock::Unconfirmed(None));
-        let memory = Mutex::new(Memory { offsets: BTreeMap::new(), doubt, last: None });
+        let memory = Mutex::new(Memory { offsets: BTreeMap::new(), doubt, last: None, remainders: Vec::new() });
         let bound =
             Self { inner: Arc::new(Inner { clock, nodes: AtomicUsize::new(nodes), bound_ms, memory, outside: watch::Sender::new(doubt) }) };
         bound.look();
@@ -148,6 +153,12 @@ impl ClockBound {
     /// Sets how many nodes the cluster has, this one included.
     pub fn set_nodes(&self, nodes: usize) {
         self.inner.nodes.store(nodes, Ordering::Relaxed);
+    }
+
+    /// Sets the nodes that are left after the loss of a region or zone with half of the nodes or more. `me` is this node.
+    pub fn set_remainders(&self, me: u64, mut remainders: Vec<BTreeSet<u64>>) {
+        remainders.retain_mut(|nodes| nodes.remove(&me));
+        self.inner.memory.lock().remainders = remainders;
     }
 
     /// Waits until a majority agrees with this node's clock.
@@ -199,11 +210,13 @@ impl ClockBound {
         let majority = nodes.load(Ordering::Relaxed) / 2 + 1;
         let off: Vec<i64> = memory.offsets.values().filter_map(|offset| offset.beyond(*bound_ms)).collect();
         let agree = 1 + memory.offsets.values().filter(|offset| offset.agrees(*bound_ms)).count();
+        let agrees = |node: &u64| memory.offsets.get(node).is_some_and(|offset| offset.agrees(*bound_ms));
+        let remainder_agrees = off.is_empty() && memory.remainders.iter().any(|others| others.iter().all(agrees));
         let jump = machine.0.saturating_sub(clock.now().0);
         let ahead = off.get(off.len() / 2).copied();
         memory.doubt = match memory.doubt {
             _ if off.len() >= majority => Some(UntrustedClock::Off(ahead.unwrap_or(-jump))),
-            _ if agree >= majority => None,
+            _ if agree >= majority || remainder_agrees => None,
             Some(UntrustedClock::Unconfirmed(_)) => Some(UntrustedClock::Unconfirmed(ahead)),
             Some(off) => Some(off),
             None => (jump.saturating_abs() > *bound_ms).then_some(UntrustedClock::Off(-jump)),
@@ -432,5 +445,18 @@ mod tests {
         node.set(-7_200_000);
         assert!(!node.is_outside());
         assert_eq!(node.off_by(), -7_200_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_nodes_outside_of_a_large_region_confirm_a_clock_unless_another_one_disagrees() {
+        let is_confirmed = |me: u64, heard: &[(u64, i64)]| {
+            let node = Node::of(5);
+            node.bound.set_remainders(me, vec![[4, 5].into()]);
+            heard.iter().for_each(|(other, ahead)| node.hear(*other, *ahead));
+            !node.is_outside()
+        };
+        assert!(is_confirmed(4, &[(5, 0)]));
+        assert!(!is_confirmed(4, &[(1, 0)]) && !is_confirmed(1, &[(4, 0)]));
+        assert!(!is_confirmed(4, &[(1, 9_000), (5, 0)]));
     }
 }

@@ -15,7 +15,7 @@
 //! later state. So with a copied folder, the node waits for all other nodes, not only for a majority.
 //!
 //! **Invariants:** only synced writes are reported. Before any replica is open, a majority of the
-//! nodes knows of the start, and each of them has synced that before it answered. The others learn
+//! nodes knows of the start, or all nodes outside of one region or zone do. Each has synced that before it answered. The others learn
 //! of later writes once a second, and store that without an fsync of its own.
 
 pub mod identity;
@@ -31,7 +31,7 @@ use std::{
     },
 };
 
-pub use confirm::confirm;
+pub use confirm::{Witnesses, confirm};
 use parking_lot::Mutex;
 pub use progress::{Progress, Starts};
 use quorus_proto::peer::{FolderProgress, ProbeRequest};

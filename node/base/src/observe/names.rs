@@ -126,6 +126,10 @@ pub const DISK_FREE: &str = "quorus_disk_free_bytes";
 pub const DISK_DELAY: &str = "quorus_disk_delay_seconds";
 /// Nodes that are alive, but that this one can't call.
 pub const UNREACHABLE_NODES: &str = "quorus_unreachable_nodes";
+/// 1 if the cluster would go on after the loss of a region or zone, else 0; labels `region`, `zone`.
+pub const SURVIVES_LOSS: &str = "quorus_cluster_survives_loss";
+/// 1 for the first of exactly two regions, which should have all majorities, else 0; label `region`.
+pub const MAJORITY_REGION: &str = "quorus_cluster_majority_region";
 /// Panics and early returns of background tasks.
 pub const BACKGROUND_FAILURES: &str = "quorus_background_task_failures_total";
 /// Kinds of background tasks that keep failing.
@@ -230,6 +234,8 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(DISK_FREE, Kind::Gauge, "Free bytes on the disk with the data folder"),
     row(DISK_DELAY, Kind::Gauge, "Duration of the calls that make up the slowest second of the disk's recent work"),
     row(UNREACHABLE_NODES, Kind::Gauge, "Other nodes that are alive, but do not answer the calls of this one"),
+    row(SURVIVES_LOSS, Kind::Gauge, "1 if each group would keep a majority after the loss of the region or zone, else 0"),
+    row(MAJORITY_REGION, Kind::Gauge, "1 for the first of exactly two regions, which should have all majorities, else 0"),
     row(BACKGROUND_FAILURES, Kind::Counter, "Panics and early returns of the background tasks of this node"),
     row(BACKGROUND_FAILING, Kind::Gauge, "Kinds of background tasks that have failed at least 3 times in the last 10 minutes"),
     row(PROCESS_CPU, Kind::Counter, "Seconds of CPU time, user and system"),

@@ -49,7 +49,8 @@ pub(super) fn is_candidate(cluster: &ClusterInfo, group: GroupId, node: NodeId, 
 /// The nodes that may lead a shard.
 fn candidates(cluster: &ClusterInfo, placement: &PlacementInfo, answers: &impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let voters = placement.replicas.values().filter(|replica| !replica.learner && !replica.leaving).map(|replica| replica.node);
-    let nodes: Vec<NodeId> = voters.filter(|node| cluster.state_of(*node) == Some(NodeState::Active)).collect();
+    let nodes: Vec<NodeId> =
+        voters.filter(|node| cluster.state_of(*node) == Some(NodeState::Active) && !cluster.is_in_drained_region(*node)).collect();
     let is_in = |node: NodeId, region: &String| cluster.nodes.get(&node).and_then(|node| node.labels.get("region")) == Some(region);
     let region = cluster.leader_regions.iter().find(|region| nodes.iter().any(|node| is_in(*node, region) && answers(*node)));
     match region {
@@ -169,6 +170,8 @@ mod tests {
         cluster.leader_regions = ["us", "eu"].map(str::to_owned).into();
         assert_eq!(regions(&cluster, ""), ["us".to_owned()].into());
         assert_eq!(regions(&cluster, "us"), ["eu".to_owned()].into());
+        cluster.drained_regions.insert("us".to_owned(), Default::default());
+        assert_eq!(regions(&cluster, ""), ["eu".to_owned()].into());
     }
 
     #[test]

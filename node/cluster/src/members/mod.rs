@@ -17,20 +17,24 @@
 //!
 //! [`join`] is how a new node gets into the record, [`refusal`] says which requests of operators are
 //! refused. [`keeper`] keeps the certificates of a node. [`voters`] chooses the nodes that vote in group 0.
-//! [`settled`] says whether a node has all of its replicas.
+//! [`settled`] says whether a node has all of its replicas. [`layout`] compares the places of voters, [`survival`] says which
+//! losses of places they survive, and [`regions`] reports that.
 //!
 //! Invariant: a shard never has fewer voters than before a move, unless one of its replicas can't be
 //! read and another one was read completely. Otherwise an old replica leaves only when the new one has caught up.
 
 pub mod join;
 mod keeper;
+mod layout;
 mod matching;
 mod mover;
 mod plan;
 mod planner;
 mod refusal;
+mod regions;
 mod settled;
 mod splits;
+mod survival;
 mod voters;
 
 pub use join::Registrar;
@@ -39,4 +43,6 @@ pub use mover::Mover;
 pub use plan::{Health, Move, Reason, Rules, moves};
 pub use planner::Planner;
 pub use refusal::{Refusal, refuse};
+pub use regions::Lag;
 pub use settled::unsettled;
+pub use survival::Losses;

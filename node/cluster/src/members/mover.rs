@@ -113,8 +113,12 @@ impl Mover {
         let wanted = if group.id() == SYSTEM_GROUP {
             Wanted::of_system(cluster, &status, |node| match liveness.silent_since(node) {
                 Some(since) if since.elapsed() >= *repair_after => Contact::Lost,
-                _ if node == *me || liveness.seen(node).is_some() => Contact::Answers,
-                _ => Contact::Silent,
+                _ if node == *me => Contact::Answers,
+                _ => match liveness.seen(node) {
+                    Some(seen) if seen.support.reads(Format::V6) => Contact::Answers,
+                    Some(_) => Contact::AnswersAsOlder,
+                    None => Contact::Silent,
+                },
             })
         } else {
             Wanted::of_shard(cluster.placements.get(&group.id())?)

@@ -7,11 +7,14 @@ use std::{
     time::Duration,
 };
 
-use quorus_node_state::system::{ClusterInfo, Crowding, NodeState, PlacementInfo, crowding};
+use quorus_node_state::system::{ClusterInfo, NodeState, PlacementInfo, ReplicaInfo};
 use quorus_proto::peer::{DataCondition, FailingCopy};
 use quorus_raft::{GroupId, NodeId, ReplicaId};
 
-use super::splits;
+use super::{
+    layout::{Layout, Misplacement},
+    splits,
+};
 
 /// If more than a third of the nodes is silent, the network may be the reason. Then repairs begin
 /// this many times later.
@@ -54,6 +57,8 @@ pub enum Reason {
     Balance,
     /// Another replica of the shard is in the same region, zone or host, and there is room elsewhere.
     Spread,
+    /// Of two regions, the first one lacks the majority of the shard's replicas.
+    Majority,
 }
 
 /// A replica that moves to another node, or will.
@@ -106,6 +111,26 @@ pub fn moves(cluster: &ClusterInfo, health: impl Fn(NodeId) -> Health, rules: Ru
     plan.moves
 }
 
+/// The cluster after all moves of replicas that need not wait. Splits are left out: a new group has the replicas of the old one.
+pub(super) fn after_moves(cluster: &ClusterInfo, health: impl Fn(NodeId) -> Health, rules: Rules) -> ClusterInfo {
+    let mut cluster = cluster.clone();
+    for placement in cluster.placements.values_mut() {
+        placement.replicas = placement.staying().map(|(id, node)| (id, ReplicaInfo { node, ..ReplicaInfo::default() })).collect();
+    }
+    // Each round moves at most one replica of a group.
+    for _ in 0..2 * cluster.replication_factor {
+        let mut plan = Plan::new(&cluster, &health, rules);
+        cluster.groups().for_each(|(shard, placement)| plan.repair(shard, placement));
+        plan.spread();
+        for Move { shard, from, to, .. } in plan.moves.into_iter().filter(Move::is_due).collect::<Vec<_>>() {
+            let Some((placement, node)) = cluster.placements.get_mut(&shard).zip(to) else { continue };
+            let id = from.map_or_else(|| placement.replicas.keys().last().map_or(1, |last| last + 1), |(id, _)| id);
+            placement.replicas.insert(id, ReplicaInfo { node, ..ReplicaInfo::default() });
+        }
+    }
+    cluster
+}
+
 /// The shards with a copy that can't be completed, because the node that gets it is lost or is being removed.
 pub(super) fn stuck(cluster: &ClusterInfo, health: impl Fn(NodeId) -> Health) -> Vec<(GroupId, u64)> {
     let is_lost = |node: NodeId| {
@@ -119,6 +144,7 @@ pub(super) fn stuck(cluster: &ClusterInfo, health: impl Fn(NodeId) -> Health) ->
 
 struct Plan<'a> {
     cluster: &'a ClusterInfo,
+    layout: Layout<'a>,
     health: BTreeMap<NodeId, Health>,
     repair_after: Duration,
     /// The nodes that can get replicas, each with the number that it has once all moves have ended.
@@ -137,7 +163,7 @@ impl<'a> Plan<'a> {
         for (_, node) in cluster.groups().flat_map(|(_, placement)| placement.staying()) {
             load.entry(node).and_modify(|count| *count += 1);
         }
-        Self { cluster, health, repair_after, load, moves: Vec::new() }
+        Self { cluster, layout: Layout::of(cluster), health, repair_after, load, moves: Vec::new() }
     }
 
     fn answers(&self, node: NodeId) -> bool {
@@ -154,13 +180,19 @@ impl<'a> Plan<'a> {
         for to in joins {
             let from = leaves.next();
             let reason = match from {
-                Some((_, node)) => self.why_leaves(shard, node).map_or(Reason::Balance, |(reason, _)| reason),
+                Some((_, node)) => self.why_leaves(shard, node).map_or_else(|| self.why_moves(placement), |(reason, _)| reason),
                 None => Reason::Missing,
             };
             let waits_for = to.filter(|to| !self.answers(*to)).map(|to| format!("node {to}, which does not answer"));
             let waits_for = waits_for.or_else(|| self.failing_copy(shard, to?));
             self.moves.push(Move { shard, epoch: placement.epoch, from, to, reason, begun: true, begins_in: None, waits_for });
         }
+    }
+
+    /// Why a group has begun to move a replica that could have stayed.
+    fn why_moves(&self, placement: &PlacementInfo) -> Reason {
+        let before = self.layout.misplacement(&placement.voters().collect::<Vec<_>>());
+        reason_of(before, self.layout.misplacement(&placement.staying().map(|(_, node)| node).collect::<Vec<_>>()))
     }
 
     /// What a move waits for if its copy keeps failing.
@@ -188,11 +220,11 @@ impl<'a> Plan<'a> {
         self.cluster.placements.get(&shard).is_some_and(|placement| placement.staying().any(|(_, node)| reads(node)))
     }
 
-    /// The node that shares the fewest places with the replicas that stay on `staying`, and of these the one
+    /// The node that has the best place beside the replicas that stay on `staying`, and of these the one
     /// with the fewest replicas. It has no replica of this shard.
     fn target(&self, taken: &BTreeSet<NodeId>, staying: &[NodeId]) -> Option<NodeId> {
         let free = self.load.iter().filter(|(node, _)| !taken.contains(node));
-        free.min_by_key(|(node, load)| (self.crowding(staying, **node), **load, **node)).map(|(node, _)| *node)
+        free.min_by_key(|(node, load)| (self.misplacement(staying, **node), **load, **node)).map(|(node, _)| *node)
     }
 
     /// The node that a shard waits for if no node can take a replica. `taken` are the nodes that have one.
@@ -204,11 +236,10 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// How many replicas of a shard share a region, zone or host if `node` gets one, and the nodes `staying` keep
-    /// theirs.
-    fn crowding(&self, staying: &[NodeId], node: NodeId) -> Crowding {
+    /// How badly the replicas of a shard are placed if `node` gets one, and the nodes `staying` keep theirs.
+    fn misplacement(&self, staying: &[NodeId], node: NodeId) -> Misplacement {
         let replicas: Vec<NodeId> = staying.iter().copied().chain([node]).collect();
-        crowding(&self.cluster.nodes, &replicas)
+        self.layout.misplacement(&replicas)
     }
 
     /// Replaces a replica that can't stay, or adds those that are missing.
@@ -220,6 +251,9 @@ impl<'a> Plan<'a> {
         if let Some((id, node, (reason, begins_in))) = leaves.min_by_key(|(id, _, (_, begins_in))| (*begins_in, *id)) {
             let staying: Vec<NodeId> = taken.iter().copied().filter(|other| *other != node).collect();
             let to = self.target(&taken, &staying);
+            // A switch of regions does not wait for a silent node in the region that is left.
+            let brings_majority = to.is_some_and(|to| self.misplacement(&staying, to).lacking < self.misplacement(&staying, node).lacking);
+            let begins_in = begins_in.filter(|_| !brings_majority);
             // Without another node, a damaged replica is removed first, and its own node gets a new one. This
             // needs all other replicas, because the shard has one less meanwhile.
             let gives_up = to.is_none() && reason == Reason::Damaged && there == taken.len() && taken.len() > 2;
@@ -262,23 +296,23 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Moves replicas to other regions, zones and hosts if that separates them from each other.
+    /// Moves replicas to other regions, zones and hosts if that gives them better places.
     fn spread(&mut self) {
         let planned: BTreeSet<GroupId> = self.moves.iter().map(|planned| planned.shard).collect();
         let resting = self.cluster.groups().filter(|(shard, placement)| !placement.is_moving() && !planned.contains(shard));
         for (shard, placement) in resting.collect::<Vec<_>>() {
             let nodes: Vec<NodeId> = placement.staying().map(|(_, node)| node).collect();
             let taken: BTreeSet<NodeId> = nodes.iter().copied().collect();
-            let now = crowding(&self.cluster.nodes, &nodes);
+            let now = self.layout.misplacement(&nodes);
             let better = placement.staying().filter_map(|(id, from)| {
                 let staying: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != from).collect();
                 let to = self.target(&taken, &staying)?;
-                Some((self.crowding(&staying, to), id, from, to)).filter(|(then, ..)| *then < now)
+                Some((self.misplacement(&staying, to), id, from, to)).filter(|(then, ..)| *then < now)
             });
-            let Some((_, id, from, to)) = better.min() else { continue };
+            let Some((then, id, from, to)) = better.min() else { continue };
             self.load.entry(from).and_modify(|load| *load -= 1);
             self.load.entry(to).and_modify(|load| *load += 1);
-            let (from, to, reason) = (Some((id, from)), Some(to), Reason::Spread);
+            let (from, to, reason) = (Some((id, from)), Some(to), reason_of(now, then));
             self.moves.push(Move { shard, epoch: placement.epoch, from, to, reason, begun: false, begins_in: None, waits_for: None });
         }
     }
@@ -296,7 +330,7 @@ impl<'a> Plan<'a> {
                     let is_on = |at: NodeId| placement.staying().find(|(_, node)| *node == at);
                     let from = is_on(node).filter(|_| is_on(low).is_none())?;
                     let staying: Vec<NodeId> = placement.staying().map(|(_, other)| other).filter(|other| *other != node).collect();
-                    (self.crowding(&staying, low) <= self.crowding(&staying, node)).then_some((shard, placement.epoch, from, low))
+                    (self.misplacement(&staying, low) <= self.misplacement(&staying, node)).then_some((shard, placement.epoch, from, low))
                 })
             };
             // The node with the fewest replicas may be in a region that can't take more, so the others are tried, too.
@@ -310,6 +344,17 @@ impl<'a> Plan<'a> {
             let (from, to, reason) = (Some(from), Some(low), Reason::Balance);
             self.moves.push(Move { shard, epoch, from, to, reason, begun: false, begins_in: None, waits_for: None });
         }
+    }
+}
+
+/// Why a replica moves that could have stayed, given how its group is placed before and after that.
+fn reason_of(before: Misplacement, after: Misplacement) -> Reason {
+    if after.lacking < before.lacking {
+        Reason::Majority
+    } else if after < before {
+        Reason::Spread
+    } else {
+        Reason::Balance
     }
 }
 

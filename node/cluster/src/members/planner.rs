@@ -6,19 +6,22 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_state::{
     formats::Format,
-    system::{ClusterInfo, MembersChange, NodeState, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
+    system::{ClusterInfo, MembersChange, NodeState, Place, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
-use quorus_raft::{Host, NodeId};
+use quorus_raft::{GroupId, GroupStatus, Host, NodeId};
 use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Health, Move, Rules,
     plan::{moves, stuck},
+    regions::{Gauges, Lag, Lags},
     splits,
+    survival::{self, Condition, Losses},
 };
 use crate::{fitness::Fitness, liveness::Liveness};
 
@@ -43,12 +46,14 @@ struct Inner {
     fitness: Fitness,
     port: SystemPort,
     rules: Rules,
+    lags: Mutex<Lags>,
+    gauges: Mutex<Gauges>,
 }
 
 impl Planner {
     /// Creates the planner of a node. `boot_id` is that of this process.
     pub fn new(me: NodeId, boot_id: u128, liveness: Liveness, fitness: Fitness, port: SystemPort, rules: Rules) -> Self {
-        Self { inner: Arc::new(Inner { me, boot_id, liveness, fitness, port, rules }) }
+        Self { inner: Arc::new(Inner { me, boot_id, liveness, fitness, port, rules, lags: Mutex::default(), gauges: Mutex::default() }) }
     }
 
     /// Returns the health of a node, which can also be this one.
@@ -85,6 +90,51 @@ impl Planner {
         if cluster.nodes_awaited > 0 { 0 } else { cluster.new_groups.len() + splits::lacking(cluster, &|node| self.health(node)) }
     }
 
+    /// What the loss of each region and zone would stop now, as far as this node knows.
+    pub fn losses(&self, cluster: &ClusterInfo, host: &Host) -> Losses {
+        if cluster.nodes_awaited > 0 || cluster.places().is_empty() {
+            return Losses::new();
+        }
+        survival::losses(cluster, &self.condition(cluster, host))
+    }
+
+    /// The regions and zones whose loss is survived now, but not once a node is drained and stopped, or has left.
+    pub fn endangered(&self, cluster: &ClusterInfo, host: &Host, node: NodeId, state: NodeState) -> Vec<Place> {
+        survival::endangered(cluster, &self.condition(cluster, host), (node, state), |node| self.health(node), self.inner.rules)
+    }
+
+    /// The groups that would have no majority without a region, and without those that are drained.
+    pub fn stopped_without(&self, cluster: &ClusterInfo, host: &Host, region: &str) -> Vec<GroupId> {
+        survival::stopped_without(cluster, &self.condition(cluster, host), region)
+    }
+
+    /// How far the other replicas of a group are behind this one. Empty unless this node leads the group.
+    pub fn lags(&self, group: GroupId, status: &GroupStatus) -> Vec<Lag> {
+        self.inner.lags.lock().of(group, status)
+    }
+
+    fn condition(&self, cluster: &ClusterInfo, host: &Host) -> Condition {
+        let Inner { me, liveness, fitness, .. } = &*self.inner;
+        let working = cluster.nodes.keys().filter_map(|node| {
+            let own = (node == me).then(|| (fitness.disk(), fitness.damaged()));
+            let (disk, damaged) = own.or_else(|| liveness.seen(*node).map(|seen| (seen.disk, seen.damaged_shards)))?;
+            (!disk.hangs).then_some((*node, damaged))
+        });
+        let reach = liveness.reach(*me, host);
+        let broken_links = cluster.nodes.keys().flat_map(|from| reach.missed_by(*from).into_iter().map(|to| (*from, to)));
+        let system_voters = host.group(SYSTEM_GROUP).into_iter().flat_map(|group| group.status().voters).map(|(_, node)| node);
+        Condition { system_voters: system_voters.collect(), working: working.collect(), broken_links: broken_links.collect() }
+    }
+
+    /// Updates the metrics of regions and zones, and the lags between two regions.
+    fn observe(&self, cluster: &ClusterInfo, host: &Host) {
+        let losses = self.losses(cluster, host);
+        self.inner.gauges.lock().show(&losses, cluster.majority_region());
+        let groups = cluster.two_regions().into_iter().flat_map(|_| host.groups());
+        let led: Vec<_> = groups.filter(|group| group.leadership().borrow().here).map(|group| (group.id(), group.status())).collect();
+        self.inner.lags.lock().note(&led);
+    }
+
     /// Applies a change of the members.
     ///
     /// # Errors
@@ -99,6 +149,9 @@ impl Planner {
             Box::pin(async move {
                 loop {
                     tokio::time::sleep(LOOK_EVERY).await;
+                    if let Some(cluster) = system.cluster() {
+                        planner.observe(&cluster, host);
+                    }
                     let leads = host.group(SYSTEM_GROUP).filter(|group| group.leadership().borrow().here);
                     let Some((group, cluster)) = leads.zip(system.cluster().filter(|cluster| cluster.format >= Format::V3)) else {
                         continue;

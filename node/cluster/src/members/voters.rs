@@ -2,17 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use quorus_node_state::system::{ClusterInfo, NodeState, crowding};
+use quorus_node_state::system::{ClusterInfo, NodeState};
 use quorus_raft::NodeId;
+
+use super::layout::Layout;
 
 /// Group 0 has at most this many voters. All other nodes have learners.
 const VOTERS_MAX: usize = 5;
+/// It has this many, if they survive the loss of more places.
+const VOTERS_FEW: usize = 3;
 
 /// What the leader of group 0 knows of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Contact {
     /// The node answers.
     Answers,
+    /// The node answers, and has a version before 0.5.0. After a start, it is not ready while fewer than five nodes vote.
+    AnswersAsOlder,
     /// The node does not answer, but may come back.
     Silent,
     /// The node has not answered for `repair_after`.
@@ -26,29 +32,44 @@ pub(super) enum Contact {
 /// node is lost, or if the voters are then spread better over regions, zones and hosts.
 pub(super) fn choose(cluster: &ClusterInfo, current: &BTreeSet<NodeId>, contact: impl Fn(NodeId) -> Contact) -> BTreeSet<NodeId> {
     let staying = cluster.nodes.iter().filter(|(_, node)| node.state != NodeState::Removing).map(|(node, _)| *node);
-    let (lost, alive): (Vec<NodeId>, Vec<NodeId>) = staying.partition(|node| contact(*node) == Contact::Lost);
-    let enough = match (alive.len() + lost.len()).min(VOTERS_MAX) {
+    let (layout, staying) = (Layout::of(cluster), staying.collect::<Vec<_>>());
+    let (lost, alive): (Vec<NodeId>, Vec<NodeId>) = staying.iter().partition(|node| contact(**node) == Contact::Lost);
+    let has_older = alive.iter().any(|node| contact(*node) == Contact::AnswersAsOlder);
+    let enough = match staying.len().min(VOTERS_MAX) {
+        VOTERS_MAX if !has_older && few_survive_more(&layout, &staying) => VOTERS_FEW,
         even if even % 2 == 0 => even.saturating_sub(1),
         odd => odd,
     };
+    let mut kept: Vec<NodeId> = alive.iter().copied().filter(|node| current.contains(node)).collect();
+    kept.sort_by_key(|node| contact(*node) == Contact::Silent);
     // Two voters stay, so that the data of group 0 are on two disks before they are acknowledged.
-    let mut voters: BTreeSet<NodeId> = alive.iter().copied().filter(|node| current.contains(node)).take(enough.max(2)).collect();
+    let mut voters: BTreeSet<NodeId> = kept.into_iter().take(enough.max(2)).collect();
     let others = alive.iter().filter(|node| !current.contains(node));
     // A lost voter keeps its vote if no other node can replace it.
     let irreplaceable = lost.iter().filter(|node| current.contains(node));
     voters.extend(others.chain(irreplaceable).take(enough.saturating_sub(voters.len())));
     // A silent node would be a voter that is missing from the start.
-    let candidates: Vec<NodeId> = alive.into_iter().filter(|node| contact(*node) == Contact::Answers).collect();
-    while let Some(better) = spread_better(cluster, &voters, &candidates) {
+    let candidates: Vec<NodeId> = alive.into_iter().filter(|node| contact(*node) < Contact::Silent).collect();
+    spread(&layout, voters, &candidates)
+}
+
+/// True if three of these nodes can survive the loss of more places than five.
+fn few_survive_more(layout: &Layout<'_>, nodes: &[NodeId]) -> bool {
+    let fatal = |count: usize| layout.fatal_losses(&Vec::from_iter(spread(layout, nodes.iter().copied().take(count).collect(), nodes)));
+    fatal(VOTERS_FEW) < fatal(VOTERS_MAX)
+}
+
+/// Replaces voters by candidates, as long as that gives them better places.
+fn spread(layout: &Layout<'_>, mut voters: BTreeSet<NodeId>, candidates: &[NodeId]) -> BTreeSet<NodeId> {
+    while let Some(better) = spread_better(layout, &voters, candidates) {
         voters = better;
     }
     voters
 }
 
-/// Replaces one voter by a candidate, so that the voters share as few places as possible. Returns `None` if no replacement
-/// lets them share fewer places than now.
-fn spread_better(cluster: &ClusterInfo, voters: &BTreeSet<NodeId>, candidates: &[NodeId]) -> Option<BTreeSet<NodeId>> {
-    let shared = |voters: &BTreeSet<NodeId>| crowding(&cluster.nodes, &voters.iter().copied().collect::<Vec<_>>());
+/// Replaces one voter by a candidate, so that the voters have the best places. Returns `None` if no replacement improves them.
+fn spread_better(layout: &Layout<'_>, voters: &BTreeSet<NodeId>, candidates: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+    let shared = |voters: &BTreeSet<NodeId>| layout.misplacement(&voters.iter().copied().collect::<Vec<_>>());
     let replaced = |old: NodeId, new: NodeId| voters.iter().copied().filter(|node| *node != old).chain([new]).collect();
     let others = candidates.iter().filter(|node| !voters.contains(node));
     let choices = others.flat_map(|new| voters.iter().rev().map(move |old| replaced(*old, *new)));
@@ -96,6 +117,16 @@ mod tests {
         let nine = ["eu", "eu", "eu", "us", "us", "us", "ap", "ap", "ap"];
         assert_eq!(voters(&nine, &[1, 2, 3, 4, 5]), [1, 2, 4, 5, 7]);
         assert_eq!(voters(&nine, &[1]), [1, 2, 4, 5, 7]);
+    }
+
+    #[test]
+    fn three_nodes_vote_if_five_would_give_a_region_the_majority() {
+        let (uneven, all) = (["eu", "eu", "eu", "us", "ap"], [1, 2, 3, 4, 5]);
+        assert_eq!(voters(&uneven, &all, &[], Contact::Lost), [1, 4, 5]);
+        assert_eq!(voters(&uneven, &[1, 2, 3], &[], Contact::Lost), [1, 4, 5]);
+        assert_eq!(voters(&uneven, &all, &[1], Contact::Silent), [2, 4, 5], "a silent node loses its vote first");
+        assert_eq!(voters(&uneven, &[1, 4, 5], &[5], Contact::Lost), [1, 2, 4], "an outage does not change the number");
+        assert_eq!(voters(&uneven, &[1, 4, 5], &[2], Contact::AnswersAsOlder), all, "an older node would never be ready");
     }
 
     #[test]

@@ -5,10 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quorus_engine::Principal;
 use quorus_node_base::folder::{identity, identity::IdentityError};
 use quorus_node_state::{
     formats::Format,
-    system::{ClusterInfo, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},
+    system::{ClusterInfo, HELD_FOR_RECOVERY, HoldChange, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::disk::{Batch, Disk, Table};
 use quorus_tasks::Restartable;
@@ -38,24 +39,46 @@ pub(super) fn put(recovery: &Recovery, batch: &mut Batch) -> serde_json::Result<
 pub fn follow(recovery: Recovery, port: SystemPort, system: &SystemStore, stop: &CancellationToken) {
     let done = stop.child_token();
     let state = (recovery, port.clone(), system.clone(), done.clone());
-    port.tasks().restartable(Restartable::RecoveryRecord, &done, state, |(recovery, port, system, done)| Box::pin(async move {if knows_lost(system, recovery).is_none() { return done.cancel(); }
+    port.tasks().restartable(Restartable::RecoveryRecord, &done, state, |(recovery, port, system, done)| {
+        Box::pin(async move {
+            record(recovery, port, system).await;
+            done.cancel();
+        })
+    });
+}
+
+async fn record(recovery: &Recovery, port: &SystemPort, system: &SystemStore) {
+    if knows_lost(system, recovery).is_none() {
+        return;
+    }
     tracing::warn!(lost = ?recovery.lost, "this data folder was recovered: the cluster continues without the nodes that are lost for ever");
-    while let Some(cluster) = knows_lost(system, recovery) {
-            // Formats before 3 can't store that nodes are lost.
-            let command = if cluster.format < Format::V3 {
-                SystemCommand::ActivateFormat(Format::V3)
-            } else {
-                let lost_since_ms = recovery.lost_since_ms.filter(|_| cluster.format >= Format::V6);
-SystemCommand::ChangeMembers(MembersChange::Recover(Recovery { lost_since_ms, ..recovery.clone() }))
-            };
-            if let Err(status) = port.propose(&command).await {
-                tracing::info!(%status, "the loss of the nodes can't be recorded yet; trying again");
-            }
-            // Another node may lead group 0, and this one applies the change a little later.
-            tokio::time::sleep(LOOK_AGAIN).await;
+    while knows_lost(system, recovery).is_some() {
+        if let Err(status) = propose_next(recovery, port, system).await {
+            tracing::info!(%status, "the loss of the nodes can't be recorded yet; trying again");
         }
-        tracing::info!(lost = ?recovery.lost, "the lost nodes are no members of the cluster any more");
-    done.cancel(); }));
+        // Another node may lead group 0, and this one applies the change a little later.
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+    tracing::info!(lost = ?recovery.lost, "the lost nodes are no members of the cluster any more");
+}
+
+/// Proposes the next of the commands that record a recovery.
+async fn propose_next(recovery: &Recovery, port: &SystemPort, system: &SystemStore) -> Result<(), tonic::Status> {
+    if recovery.holds {
+        // A node that starts late must not hold a cluster that was released meanwhile.
+        port.read_barrier().await?;
+    }
+    let Some(cluster) = knows_lost(system, recovery) else { return Ok(()) };
+    // Formats before 3 can't store that nodes are lost.
+    let command = if cluster.format < Format::V3 {
+        SystemCommand::ActivateFormat(Format::V3)
+    } else if recovery.holds && cluster.held.is_none() {
+        SystemCommand::ChangeHold(HoldChange::Hold { principal: Principal::default(), reason: HELD_FOR_RECOVERY.to_owned() })
+    } else {
+        let lost_since_ms = recovery.lost_since_ms.filter(|_| cluster.format >= Format::V6);
+        SystemCommand::ChangeMembers(MembersChange::Recover(Recovery { lost_since_ms, ..recovery.clone() }))
+    };
+    port.propose(&command).await.map(drop)
 }
 
 /// The cluster, if it still has one of the lost nodes.

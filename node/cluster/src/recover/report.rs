@@ -33,6 +33,9 @@ pub fn inspection(found: &Inspection) -> String {
 pub fn plan(plan: &Plan, found: &[Inspection]) -> String {
     let (lost, left) = (listed(&plan.recovery.lost), listed(plan.survivors.keys()));
     let mut text = format!("lost for ever: nodes {lost}\nleft: nodes {left}\n\n");
+    if plan.recovery.holds {
+        text.push_str("The cluster will be held: no run continues until `quorus restore release`.\n\n");
+    }
     let kept = |group: GroupId| {
         let group = plan.heirs.get(&group).copied().unwrap_or(group);
         let alone = plan.alone.get(&group)?;

@@ -60,6 +60,14 @@ impl Dispatcher {
         self.serve_all();
     }
 
+    /// Sets the region of this node, whose workers get tasks first, and the drained regions, whose workers get none.
+    pub fn set_regions(&self, own: &str, drained: BTreeSet<String>) {
+        let has_changed = self.inner.tables.lock().sessions.set_regions(own, drained);
+        if has_changed {
+            self.serve_all();
+        }
+    }
+
     /// True if [`Dispatcher::set_flow`] has got this state last.
     pub(crate) fn has_flow(&self, flow: &Arc<FlowState>) -> bool {
         Arc::ptr_eq(&self.inner.tables.lock().flow, flow)

@@ -57,6 +57,8 @@ fn handle(dispatcher: &Dispatcher, number: u64, link: &LinkSender, message: link
                 worker: quorus_engine::WorkerId { name: opened.worker, incarnation: opened.incarnation },
                 worker_session: opened.worker_session,
                 queues: opened.queues,
+                // Older gateways name no region.
+                region: opened.labels.get(quorus_proto::REGION_LABEL).cloned().unwrap_or(opened.region),
                 labels: opened.labels,
                 task_types: opened.task_types,
                 slots: opened.slots,

@@ -23,6 +23,8 @@ pub struct QueueWorkers {
     pub of_type: usize,
     /// Names of those workers that also have the labels and the slots which the sub-queue demands.
     pub fitting: Vec<String>,
+    /// The drained regions that have such workers. These are not among `fitting`.
+    pub drained_regions: BTreeSet<String>,
     /// The slots of the largest worker with these labels, if none of them has enough for a task of the sub-queue.
     pub too_few_slots: Option<u32>,
 }
@@ -41,14 +43,18 @@ impl Dispatcher {
     pub fn workers_for(&self, sub_queue: &SubQueue) -> QueueWorkers {
         let tables = self.inner.tables.lock();
         let serve = || tables.sessions.all().filter(|session| session.queues.contains(&sub_queue.queue));
-        let fitting: Vec<_> = serve().filter(|session| session.can_take(sub_queue)).map(|session| session.worker.name.clone()).collect();
-        let labelled = serve().filter(|session| fitting.is_empty() && session.knows(sub_queue) && sub_queue.fits(&session.labels));
+        let able = serve().filter(|session| session.can_take(sub_queue));
+        let (drained, open): (Vec<_>, Vec<_>) = able.partition(|session| tables.sessions.is_drained(session));
+        let fitting: Vec<_> = open.iter().map(|session| session.worker.name.clone()).collect();
+        let drained_regions = drained.iter().map(|session| session.region.clone()).collect();
+        let labelled = serve()
+            .filter(|session| fitting.is_empty() && drained.is_empty() && session.knows(sub_queue) && sub_queue.fits(&session.labels));
         let too_few_slots = labelled.map(|session| session.slots).max();
         let of_type = serve().filter(|session| session.knows(sub_queue)).count();
         // The types of workers for other namespaces are not for this caller.
         let others = serve().filter(|session| of_type == 0 && may_serve(&session.labels, sub_queue.namespace()));
         let other_types = others.flat_map(|session| session.task_types.iter().cloned()).collect();
-        QueueWorkers { of_queue: serve().count(), other_types, of_type, fitting, too_few_slots }
+        QueueWorkers { of_queue: serve().count(), other_types, of_type, fitting, drained_regions, too_few_slots }
     }
 
     /// True if no worker can take the tasks of a sub-queue, however long they wait.
@@ -123,6 +129,7 @@ mod tests {
             queues: vec!["io".into()],
             labels,
             slots: 2,
+            region: String::new(),
             task_types: Vec::new(),
             credits: 0,
             owed: 0,

@@ -83,7 +83,7 @@ impl Dispatcher {
     /// Leases waiting tasks to a worker's session, as long as it has credits.
     pub(super) fn serve_session(&self, key: SessionKey) {
         self.serve(|tables| {
-            let session = tables.sessions.get(key).filter(|session| session.credits > 0)?;
+            let session = tables.sessions.get(key).filter(|session| session.credits > 0 && !tables.sessions.is_drained(session))?;
             let can_take =
                 |sub_queue: &SubQueue| !tables.is_paused(&sub_queue.queue) && session.can_take(sub_queue) && tables.has_room(sub_queue);
             let next = tables.waiting.next_for(&session.queues, tables.sessions.last_served(key), can_take)?;

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - A credit is known to one leader node only: the gateway grants it to no other.
-//! - `by_queue` contains exactly the sessions that have at least one credit.
+//! - `by_queue` contains exactly the sessions that have at least one credit, and are in no drained region.
 //! - When a link closes, its sessions and their credits are removed.
 //! - `superseded` has exactly the streams that are open although their process has a newer session.
 //!
@@ -33,6 +33,8 @@ pub struct Session {
     pub queues: Vec<String>,
     /// Labels of the worker. A task's selectors must match them.
     pub labels: BTreeMap<String, String>,
+    /// The worker's region; empty if it is not known.
+    pub region: String,
     /// Types of the tasks that the worker executes. Empty: all.
     pub task_types: Vec<String>,
     /// The worker's slots. 0 if its gateway does not say.
@@ -71,7 +73,12 @@ const SHARING_MAX: usize = 16 * 1024;
 #[derive(Default)]
 pub struct Sessions {
     sessions: BTreeMap<SessionKey, Session>,
-    by_queue: BTreeMap<String, VecDeque<SessionKey>>,
+    /// The sessions in the order of their turns: those in this node's region, then the others.
+    by_queue: BTreeMap<String, [VecDeque<SessionKey>; 2]>,
+    /// The region of this node; empty if it has none.
+    region: String,
+    /// The regions whose workers get no tasks.
+    drained_regions: BTreeSet<String>,
     /// The namespace of the last task of each session.
     served: BTreeMap<SessionKey, String>,
     /// The workers of streams that still bring messages, although their process has a newer session.
@@ -199,14 +206,29 @@ impl Sessions {
         let Some(session) = self.sessions.get_mut(&key) else { return };
         let listed = session.credits > 0;
         session.credits += credits;
-        if !listed && session.credits > 0 {
-            for queue in session.queues.clone() {
-                self.by_queue.entry(queue).or_default().push_back(key);
-            }
+        if !listed {
+            self.list(key);
         }
     }
 
-    /// Takes a credit for a task of this sub-queue. The sessions take turns.
+    /// Sets the region of this node, and the regions that are drained. Returns false if nothing has changed.
+    pub fn set_regions(&mut self, own: &str, drained: BTreeSet<String>) -> bool {
+        if self.region == own && self.drained_regions == drained {
+            return false;
+        }
+        (self.region, self.drained_regions) = (own.to_owned(), drained);
+        self.by_queue.clear();
+        self.sessions.keys().copied().collect::<Vec<_>>().into_iter().for_each(|key| self.list(key));
+        true
+    }
+
+    /// True if the worker of a session is in a drained region.
+    pub fn is_drained(&self, session: &Session) -> bool {
+        self.drained_regions.contains(&session.region)
+    }
+
+    /// Takes a credit for a task of this sub-queue. The sessions in this node's region take turns. If none of them can take the task
+    /// now, the others do.
     ///
     /// If the tasks take any worker, this is the first session in turn. Otherwise the search passes
     /// all sessions before the first one with the right type and labels, and enough credits. It also passes
@@ -222,7 +244,7 @@ impl Sessions {
                     && !kept(known)
             })
         };
-        let place = queue.iter().position(fits)?;
+        let (place, queue) = queue.iter_mut().find_map(|turns| Some((turns.iter().position(fits)?, turns)))?;
         let key = queue.remove(place)?;
         queue.push_back(key);
         self.take_from(key, sub_queue.slots)
@@ -273,11 +295,19 @@ impl Sessions {
         self.grant(credit.session, credit.slots);
     }
 
+    fn list(&mut self, key: SessionKey) {
+        let Some(session) = self.sessions.get(&key).filter(|session| session.credits > 0 && !self.is_drained(session)) else { return };
+        let is_far = !self.region.is_empty() && session.region != self.region;
+        for queue in &session.queues {
+            self.by_queue.entry(queue.clone()).or_default()[usize::from(is_far)].push_back(key);
+        }
+    }
+
     fn unlist(&mut self, queues: &[String], key: SessionKey) {
         for queue in queues {
             if let Some(keys) = self.by_queue.get_mut(queue) {
-                keys.retain(|other| *other != key);
-                if keys.is_empty() {
+                keys.iter_mut().for_each(|turns| turns.retain(|other| *other != key));
+                if keys.iter().all(VecDeque::is_empty) {
                     self.by_queue.remove(queue);
                 }
             }
@@ -308,6 +338,7 @@ mod tests {
                     queues,
                     labels: BTreeMap::new(),
                     slots: 2,
+                    region: String::new(),
                     task_types: Vec::new(),
                     credits: 0,
                     owed: 0,
@@ -320,6 +351,21 @@ mod tests {
 
     fn key(session: u64) -> SessionKey {
         SessionKey { link: 1, session }
+    }
+
+    #[test]
+    fn workers_in_the_own_region_come_first_and_those_in_a_drained_one_get_nothing() {
+        let mut sessions = sessions(&[("us", &["x"]), ("eu", &["x"]), ("ap", &["x"])]);
+        sessions.sessions.values_mut().for_each(|session| session.region.clone_from(&session.worker.name));
+        let mut order = |own: &str, drained: &[&str], credits| {
+            (0..3).for_each(|number| sessions.grant(key(number), credits));
+            sessions.set_regions(own, drained.iter().map(|region| (*region).to_owned()).collect());
+            std::iter::from_fn(|| sessions.take(&SubQueue::plain("x"), |_| false)).map(|credit| credit.worker.name).collect::<Vec<_>>()
+        };
+        assert_eq!(order("", &[], 2), ["us", "eu", "ap", "us", "eu", "ap"]);
+        assert_eq!(order("eu", &[], 2), ["eu", "eu", "us", "ap", "us", "ap"]);
+        assert_eq!(order("ap", &["eu"], 1), ["ap", "us"]);
+        assert_eq!(order("ap", &[], 0), ["eu"], "it has kept its credit");
     }
 
     #[test]
@@ -389,6 +435,7 @@ mod tests {
             queues: vec!["x".into()],
             labels: BTreeMap::new(),
             slots: 2,
+            region: String::new(),
             task_types: Vec::new(),
             credits: 0,
             owed: 0,
@@ -419,6 +466,7 @@ mod tests {
                     queues,
                     labels,
                     slots: 2,
+                    region: String::new(),
                     task_types: Vec::new(),
                     credits: 0,
                     owed: 0,

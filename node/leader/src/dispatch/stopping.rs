@@ -123,7 +123,18 @@ mod tests {
     fn connect(dispatcher: &Dispatcher, number: u64) -> UnboundedReceiver<LinkResponse> {
         let (link, responses) = tokio::sync::mpsc::unbounded_channel();
         let (queues, labels, task_types) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let session = Session { worker: worker(), worker_session: number, queues, labels, slots: 1, task_types, credits: 0, owed: 0, link };
+        let session = Session {
+            worker: worker(),
+            worker_session: number,
+            queues,
+            labels,
+            slots: 1,
+            task_types,
+            region: String::new(),
+            credits: 0,
+            owed: 0,
+            link,
+        };
         dispatcher.session_opened(SessionKey { link: 1, session: number }, session, &[name()], 0);
         responses
     }

@@ -272,6 +272,7 @@ mod tests {
             queues: vec!["q".into()],
             labels: BTreeMap::new(),
             slots,
+            region: String::new(),
             task_types: Vec::new(),
             credits: 0,
             owed: 0,

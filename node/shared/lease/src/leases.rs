@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorus_proto::v1::{
     CancelTask, Heartbeat, JournalAppend, LogLine, OutcomeAck, Payload, Task, TaskOutcome, TaskProgress, TaskReleased, WorkRequest,
     task_outcome, work_request::Message,
@@ -29,6 +30,10 @@ pub type Moment = Duration;
 pub(crate) const HEARTBEAT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Log lines and usage wait this long, so that one heartbeat can carry several of them.
 const LOG_DELAY: Duration = Duration::from_secs(1);
+/// An outcome of this size may be what breaks streams, because a proxy refuses it. It is postponed once it was sent on
+/// [`STREAMS_MAX`] streams.
+const LARGE_OUTCOME_BYTES: usize = 64 * 1024;
+const STREAMS_MAX: u32 = 2;
 
 /// What an attempt stores for the next one. Both kinds travel as the checkpoint of a heartbeat, and a newer one replaces an
 /// older one that was not sent yet.
@@ -61,6 +66,8 @@ struct Held {
     deadline: Moment,
     /// Set when the attempt has ended. It is sent until a node acknowledges it.
     outcome: Option<TaskOutcome>,
+    /// On how many streams the outcome was sent.
+    streams: u32,
     heartbeat_timeout: Duration,
     /// Number and value of the newest checkpoint, until it is known to be stored.
     checkpoint: Option<(u64, Stored)>,
@@ -101,6 +108,9 @@ pub struct Leases {
     soon_at: Option<Moment>,
     /// Time at which the first running attempt must be stopped, if nothing changes.
     earliest_stop: Moment,
+    /// The outcomes that wait on this stream, by their size, and when the smallest one is sent.
+    postponed: BTreeSet<(usize, Bytes)>,
+    postponed_until: Moment,
     over: EndedLeases,
     sends_last_lines: bool,
 }
@@ -125,6 +135,8 @@ impl Default for Leases {
             regular_at: None,
             soon_at: None,
             earliest_stop: Moment::MAX,
+            postponed: BTreeSet::new(),
+            postponed_until: Moment::ZERO,
             over: EndedLeases::default(),
             sends_last_lines: true,
         }
@@ -152,14 +164,25 @@ impl Leases {
         self.held.is_empty()
     }
 
-    /// Called when a node has accepted a new session. Sends all unacknowledged outcomes again, and
-    /// a heartbeat for all leases.
+    /// Called when a node has accepted a new session. Sends the unacknowledged outcomes again, and
+    /// a heartbeat for all leases. Large outcomes that were lost twice follow later, so that they can't block other tasks.
     pub fn registered(&mut self, now: Moment, lease: Duration, interval: Duration) -> Vec<Action> {
         self.lease = if lease.is_zero() { self.lease } else { lease };
         self.interval = if interval.is_zero() { self.lease / 3 } else { interval.min(self.lease / 2) };
         self.connected = true;
         let outcomes: Vec<_> = self.held.values().filter_map(|held| held.outcome.clone()).collect();
-        let mut actions: Vec<_> = outcomes.into_iter().flat_map(|outcome| self.report(outcome)).collect();
+        self.postponed.clear();
+        self.postponed_until = now + self.interval;
+        let mut actions = Vec::new();
+        for outcome in outcomes {
+            let (bytes, streams) = (outcome.encoded_len(), self.held.get(&outcome.lease).map_or(0, |held| held.streams));
+            if bytes < LARGE_OUTCOME_BYTES || streams < STREAMS_MAX {
+                actions.extend(self.report(outcome));
+                continue;
+            }
+            actions.extend((streams == STREAMS_MAX).then(|| Action::Postponed { lease: outcome.lease.clone(), bytes }));
+            self.postponed.insert((bytes, outcome.lease));
+        }
         if !self.held.is_empty() {
             self.regular_at = Some(now);
             actions.extend(self.heartbeat(now));
@@ -219,7 +242,9 @@ impl Leases {
 
     /// Sends the last log lines of an attempt, and its outcome.
     fn report(&mut self, outcome: TaskOutcome) -> Vec<Action> {
-        let logs = self.held.get_mut(&outcome.lease).map(|held| held.logs.take()).unwrap_or_default();
+        let Some(held) = self.held.get_mut(&outcome.lease) else { return Vec::new() };
+        held.streams += 1;
+        let logs = held.logs.take();
         let mut actions = Vec::new();
         if !logs.is_empty() {
             // Send the last log lines before the outcome, because nodes accept none after it. No
@@ -309,6 +334,14 @@ impl Leases {
     pub fn tick(&mut self, now: Moment) -> Vec<Action> {
         let mut actions = self.stop_expired(now);
         actions.extend(self.heartbeat_if_due(now));
+        if self.connected
+            && self.postponed_until <= now
+            && let Some((_, lease)) = self.postponed.pop_first()
+        {
+            self.postponed_until = now + self.interval;
+            let outcome = self.held.get(&lease).and_then(|held| held.outcome.clone());
+            actions.extend(outcome.into_iter().flat_map(|outcome| self.report(outcome)));
+        }
         let silence_max = self.silence_max();
         let mut silent = false;
         for beat in self.beats.values_mut().filter(|beat| beat.awaited && beat.sent_at + silence_max <= now) {

@@ -445,3 +445,32 @@ fn each_heartbeat_has_the_last_lines_of_a_command_unless_the_worker_encrypts() {
     assert_eq!(ends_in(Leases::default()), [("3\n4\n5\n6\n7\n8\n9\n10\n11\n12\n".to_owned(), "hangs\n".to_owned())]);
     assert_eq!(ends_in(Leases::without_last_lines()), []);
 }
+
+#[test]
+fn a_large_outcome_that_was_lost_twice_waits_for_the_others() {
+    let mut leases = connected();
+    for (name, bytes) in [("huge", 900_000), ("large", 100_000), ("small", 10)] {
+        leases.task(s(0), task(name));
+        let output = Payload { data: vec![b'1'; bytes].into(), ..Payload::default() };
+        let result = Some(task_outcome::Result::Succeeded(output));
+        leases.ended(TaskOutcome { result, ..outcome(name) });
+    }
+    let done = |actions: Vec<Action>| -> Vec<String> {
+        let named = actions.into_iter().filter_map(|action| match action {
+            Action::Send(WorkRequest { message: Some(Message::Outcome(outcome)) }) => {
+                Some(String::from_utf8_lossy(&outcome.lease).into_owned())
+            }
+            Action::Postponed { bytes, .. } => Some(format!("{} kB wait", bytes / 1000)),
+            _ => None,
+        });
+        named.collect()
+    };
+    let reconnect = |leases: &mut Leases, at| {
+        leases.disconnected();
+        done(leases.registered(s(at), LEASE, INTERVAL))
+    };
+    assert_eq!(reconnect(&mut leases, 1), ["huge", "large", "small"]);
+    assert_eq!(reconnect(&mut leases, 2), ["900 kB wait", "100 kB wait", "small"]);
+    assert_eq!([11, 12, 21, 22].map(|at| done(leases.tick(s(at))).join(",")), ["", "large", "", "huge"]);
+    assert_eq!(reconnect(&mut leases, 23), ["small"], "the user is told once");
+}

@@ -126,6 +126,7 @@ impl From<Action> for Expected {
             Action::Committed { lease, number } => Self::Committed { lease: text(&lease), number },
             Action::Refused { lease, number, .. } => Self::Refused { lease: text(&lease), number },
             Action::LeaveNode => Self::LeaveNode,
+            Action::Postponed { .. } => panic!("no vector has a large outcome"),
         }
     }
 }

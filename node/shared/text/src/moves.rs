@@ -20,6 +20,7 @@ pub fn move_reason(reason: MoveReason) -> &'static str {
         MoveReason::Missing => "replica is missing",
         MoveReason::Balance => "balance",
         MoveReason::Spread => "spread over regions",
+        MoveReason::Majority => "majority in the first region",
         MoveReason::Unspecified => "-",
     }
 }

@@ -182,6 +182,10 @@ impl Change {
                 let by = codec::principal_to_proto(principal);
                 return Some(Self { what: "ChangeNode", name: node_name(*node), by, reason: reason.clone(), ..Self::default() });
             }
+            MembersChange::SetRegionDrained { region, drained, principal, reason } => {
+                let (what, by) = (if *drained { "DrainRegion" } else { "UndrainRegion" }, codec::principal_to_proto(principal));
+                return Some(Self { what, name: region.clone(), by, reason: reason.clone(), ..Self::default() });
+            }
             MembersChange::RemoveNode { node } => ("RemoveNode", node_name(*node)),
             MembersChange::Recover(recovery) => {
                 ("Recover", recovery.lost.iter().map(|node| node_name(*node)).collect::<Vec<_>>().join(","))

@@ -66,7 +66,7 @@ pub use access::{AccessBook, Entered, key_details, key_entry, revoked_entry, rul
 pub use audit::{HashPlace, origin_of_task};
 pub use backup::{
     Backup,
-    hold::HoldChange,
+    hold::{HELD_FOR_RECOVERY, HoldChange},
     marks::Marks,
     restored::write_restored,
     timer_shifts::{ShiftedRange, TimerShift, TimerShifts},
@@ -77,6 +77,7 @@ pub use cluster::{
     groups::{groups_needed, numbered},
     key_scope::KeyScope,
     members::MembersChange,
+    places::Place,
     recovery::Recovery,
     replicas_wanted,
     spread::{Crowding, crowding},

@@ -17,6 +17,7 @@ mod golden;
 pub mod members;
 mod outages;
 mod recover;
+mod regions;
 mod reports;
 mod sick;
 mod upkeep;

@@ -7,7 +7,7 @@ use quorus_sdk::Output;
 
 use crate::harness::*;
 
-fn recover(args: &[&str], folder: &Path) -> Result<String, String> {
+pub(super) fn recover(args: &[&str], folder: &Path) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_quorusd")).arg("recover").args(args).current_dir(folder).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }

@@ -151,12 +151,22 @@ impl Cluster {
         self.settings.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Starts a node that is down.
+    /// Starts a cluster with one node in each of these regions. The nodes keep their regions when they restart.
+    pub async fn start_in_regions(regions: &[&str], settings: &[(&str, &str)]) -> Self {
+        let labels: Vec<_> = (1..).zip(regions).map(|(id, region)| (format!("QUORUS_LABELS@{id}"), format!("region={region}"))).collect();
+        let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        Self::start_with(regions.len(), &labels.chain(settings.iter().copied()).collect::<Vec<_>>()).await
+    }
+
+    /// Starts a node that is down. A setting whose name ends with `@ID` is only for that node.
     pub fn restart(&mut self, id: u64) {
         self.nodes.clear_variables(id);
         self.nodes.set_variable(id, "QUORUS_SHARDS", &SHARDS.to_string());
         for (name, value) in &self.settings {
-            self.nodes.set_variable(id, name, &value.replace("{id}", &id.to_string()));
+            let name = name.trim_end_matches(&format!("@{id}"));
+            if !name.contains('@') {
+                self.nodes.set_variable(id, name, &value.replace("{id}", &id.to_string()));
+            }
         }
         self.nodes.start_node(id).unwrap();
     }

@@ -77,10 +77,18 @@ where
     F: Fn(TaskContext) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<Output, TaskError>> + Send + 'static,
 {
+    work_as(Worker::builder(cluster.endpoints()).name(name), concurrency, record, function)
+}
+
+/// Like [`work`], for a worker with settings of its own.
+pub fn work_as<F, Fut>(builder: quorus_sdk::WorkerBuilder, concurrency: usize, record: &Record, function: F) -> Working
+where
+    F: Fn(TaskContext) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<Output, TaskError>> + Send + 'static,
+{
     let record = record.clone();
     let function = Arc::new(function);
-    let worker = Worker::builder(cluster.endpoints())
-        .name(name)
+    let worker = builder
         .queue("default")
         .concurrency(concurrency)
         .register("work", move |context: TaskContext| {

@@ -234,7 +234,7 @@ impl BuiltinWorker {
                 }
                 // The built-in worker ignores these actions: its checkpoints are never refused, and
                 // it can't connect to another node.
-                Action::Refused { .. } | Action::LeaveNode => {}
+                Action::Refused { .. } | Action::LeaveNode | Action::Postponed { .. } => {}
             }
         }
     }

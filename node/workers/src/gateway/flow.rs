@@ -1,4 +1,4 @@
-//! Passes limits, pauses and drained workers on to the dispatcher and the gateway.
+//! Passes limits, pauses, and drained workers and regions on to the dispatcher and the gateway.
 
 use quorus_node_leader::dispatch::Dispatcher;
 use quorus_node_state::system::SystemStore;
@@ -9,13 +9,21 @@ use super::Gateway;
 
 /// Passes each change on, until `stop` is cancelled.
 pub fn follow_flow(system: SystemStore, dispatcher: Dispatcher, gateway: Gateway, tasks: &Tasks, stop: &CancellationToken) {
-    tasks.restartable(Restartable::Flow, stop, (system.subscribe_flow(), dispatcher, gateway), |(flow, dispatcher, gateway)| {
+    let state = (system.subscribe_flow(), system.watch_cluster(), dispatcher, gateway);
+    tasks.restartable(Restartable::Flow, stop, state, |(flow, record, dispatcher, gateway)| {
         Box::pin(async move {
             loop {
+                let cluster = record.borrow_and_update().clone().unwrap_or_default();
+                dispatcher.set_regions(gateway.region(), cluster.drained_regions.keys().cloned().collect());
                 let now = flow.borrow_and_update().clone();
                 gateway.set_drained(now.drained_workers.keys().cloned().collect());
                 dispatcher.set_flow(now);
-                if flow.changed().await.is_err() {
+                let changed = tokio::select! {
+                    biased;
+                    changed = flow.changed() => changed,
+                    changed = record.changed() => changed,
+                };
+                if changed.is_err() {
                     break;
                 }
             }

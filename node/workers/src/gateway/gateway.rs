@@ -51,6 +51,7 @@ pub enum Obstacle {
 #[derive(Clone)]
 pub struct Gateway {
     node_id: u64,
+    region: Arc<str>,
     registry: Arc<Mutex<WorkerRegistry>>,
     logs: StepLogs,
     marks: Marks,
@@ -61,11 +62,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway without links.
-    pub fn new(node_id: u64, system: &SystemStore, logs: StepLogs) -> Self {
+    /// A gateway without links. `region` is that of its node, or empty.
+    pub fn new(node_id: u64, region: &str, system: &SystemStore, logs: StepLogs) -> Self {
         Self {
             node_id,
-            registry: Arc::default(),
+            region: region.into(),
+            registry: Arc::new(Mutex::new(WorkerRegistry::in_region(region))),
             logs,
             marks: system.marks().clone(),
             system: system.clone(),
@@ -167,6 +169,11 @@ impl Gateway {
     /// Sets the names of the workers that operators have drained: these get no new tasks.
     pub fn set_drained(&self, names: BTreeSet<String>) {
         self.registry.lock().set_drained(names);
+    }
+
+    /// The region of this node; empty if it has none.
+    pub fn region(&self) -> &str {
+        &self.region
     }
 
     /// The log lines that steps wrote on this node.

@@ -71,6 +71,8 @@ pub struct WorkerRegistry {
     /// True if `demand` has tasks that take several slots.
     has_large_demand: bool,
     drained: BTreeSet<String>,
+    /// The region of this node. It counts for workers that name none.
+    region: String,
     /// The outcome that the leader of each shard has acknowledged last.
     acknowledged: BTreeMap<u32, Acknowledged>,
 }
@@ -81,6 +83,11 @@ struct Acknowledged {
 }
 
 impl WorkerRegistry {
+    /// An empty registry on a node in this region.
+    pub fn in_region(region: &str) -> Self {
+        Self { region: region.to_owned(), ..Self::default() }
+    }
+
     // --- Messages from workers.
 
     /// Adds a session for a worker's new stream. Returns the session's number.
@@ -92,6 +99,7 @@ impl WorkerRegistry {
             capacity: register.capacity,
             drained: self.drained.contains(&register.name),
             since: Instant::now(),
+            region: register.labels.get(quorus_proto::REGION_LABEL).unwrap_or(&self.region).clone(),
             register,
             held: BTreeMap::new(),
             claims: claims::Claims::default(),

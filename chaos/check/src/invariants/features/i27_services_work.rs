@@ -24,6 +24,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             }
             Checked::NotActive => findings.excused("the node is drained or leaves"),
             Checked::NoVote => findings.excused("the node has no vote in the group"),
+            Checked::NotNear => findings.excused("no shard was led in the node's region"),
             Checked::NotChosen => findings.excused("no drain made the node the leader"),
             Checked::RunsAreStuck => findings.excused("a new leader could hide stuck runs"),
             Checked::OldFormat => findings.excused("an old format is active"),

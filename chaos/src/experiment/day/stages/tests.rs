@@ -12,7 +12,7 @@ case "$1 $2" in
 "cluster up") echo '{"nodes": [{"id": 1, "grpc": "127.0.0.1:7401"}]}' > "$4/stage.json"; echo '{"at_us": 3}' > "$4/nemesis.jsonl"; echo hello > "$4/node-1.log" ;;
 "cluster down") ;;
 workload*) while [ $# -gt 0 ]; do [ "$1" = --results ] && cd "$2"; shift; done; echo '{"mono_us": 1}' > ledger.jsonl; [ -n "$SILENT" ] || echo '{"id": 1}' > history.jsonl
-    if [ -n "$ENDLESS" ]; then trap 'exit 0' TERM; cat; touch "$ENDLESS"; while sleep 0.1; do :; done; fi ;;
+    if [ -n "$ENDLESS" ]; then trap 'exit 0' TERM; echo '{"mono_us": 999999999999999}' > ledger.jsonl; cat; touch "$ENDLESS"; while sleep 0.1; do :; done; fi ;;
 "probe capacity") [ -z "$UNMEASURED" ] && echo '{"steps_per_second": 1}' ;;
 "fault panic") echo "thread 'quorusd' panicked at a.rs:1:2:" >> "${4#stage:}/node-1.log" ;;
 "probe runs-ended") [ -z "$MOVING$STUCK" ] || { echo '{"open": 3}'; exit 1; } ;;

@@ -100,8 +100,11 @@ class Session:
         """Yield the answers of a watch until the run has ended. Each event is in one of them, across all failovers."""
         name = "RunService/WatchRun"
         request = self.request(name, run_id=run_id, run_uid=uid, from_sequence=max(first, 1), whole_run=whole)
+        request.keep_alive = True
         async with contextlib.aclosing(self.transport.stream(name, request)) as answers:
             async for answer in answers:
+                if not answer.events and not answer.HasField("run"):
+                    continue
                 del answer.events[: sum(event.sequence < request.from_sequence for event in answer.events)]
                 if answer.events:
                     request.from_sequence = answer.events[-1].sequence + 1

@@ -34,6 +34,7 @@ from quorus._worker.leases import (
     Committed,
     Leases,
     LeaveNode,
+    Postponed,
     Refused,
     Send,
     Start,
@@ -250,7 +251,7 @@ class Driver:
             queues=settings.queues,
             # A worker that is stopping can say 0 only after `registered`. Until then, a held lease takes this slot.
             capacity=settings.concurrency if self._phase is _Phase.WORKING else 1,
-            labels=settings.labels,
+            labels={"region": self._cluster.region, **settings.labels} if self._cluster.region else settings.labels,
             held=self.leases.inventory(),
             task_types=sorted(settings.handlers),
             batches=True,
@@ -350,6 +351,12 @@ class Driver:
                     self._running[lease].settle(number, None)
                 case Refused(lease, number, refusal) if lease in self._running:
                     self._running[lease].settle(number, refusal)
+                case Postponed(size):
+                    logger.warning(
+                        "an outcome of %d bytes was lost with two streams, so a proxy may refuse it. It is tried again "
+                        "between other tasks. Raise the limit of the proxy; in nginx, set `client_max_body_size 0`",
+                        size,
+                    )
                 case LeaveNode():
                     self._leave("silent", "heartbeats are not answered: the node hangs, or a shard has no leader")
         if self.leases.next_tick() < self._alarm_at or self._is_drained():

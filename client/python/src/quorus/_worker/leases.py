@@ -20,6 +20,9 @@ _ENDED_MAX = 16 * 1024
 """How many ended leases are remembered, so that a late copy of their task is not executed."""
 _HEARTBEAT_BYTES_MAX = 4 * 1024 * 1024
 _LOG_DELAY = SECOND
+_LARGE_OUTCOME_BYTES = 64 * 1024
+"""An outcome of this size may be what breaks streams. It is postponed once it was sent on ``_STREAMS_MAX`` of them."""
+_STREAMS_MAX = 2
 
 
 class Start(NamedTuple):
@@ -69,7 +72,13 @@ class LeaveNode(NamedTuple):
     """Connect to another node, because this one does not answer heartbeats."""
 
 
-Action: TypeAlias = Start | Send | Cancel | Stop | Committed | Refused | LeaveNode
+class Postponed(NamedTuple):
+    """Tell the user that an outcome of this size was lost with two streams. A proxy may refuse it."""
+
+    size: int
+
+
+Action: TypeAlias = Start | Send | Cancel | Stop | Committed | Refused | LeaveNode | Postponed
 
 
 @dataclass(slots=True)
@@ -79,6 +88,8 @@ class _Held:
     progress_sent_at: int
     progressed: bool = False
     outcome: Message | None = None
+    streams: int = 0
+    """On how many streams the outcome was sent."""
     checkpoint: Message | None = None
     """The newest checkpoint or append to the journal, until it is known to be stored."""
     checkpoint_number: int = 0
@@ -113,6 +124,8 @@ class Leases:
         self._urgent: set[bytes] = set()
         self._beats: dict[int, _Beat] = {}
         self._last_beat = 0
+        self._postponed: list[tuple[int, bytes]] = []
+        self._postponed_until = 0
         self._regular_at = self._soon_at = NEVER
 
     def __len__(self) -> int:
@@ -123,14 +136,22 @@ class Leases:
         return sorted(self._held)
 
     def registered(self, now: int, lease: int, interval: int) -> list[Action]:
-        """Begin a stream: send all outcomes again, and a heartbeat for all leases."""
+        """Begin a stream: send the outcomes again, and a heartbeat. Large ones that were lost twice follow later."""
         self._lease = lease or self._lease
         self._interval = min(interval, self._lease // 2) if interval else self._lease // 3
         self._connected = True
         actions: list[Action] = []
+        self._postponed, self._postponed_until = [], now + self._interval
         for name, held in sorted(self._held.items()):
-            if held.outcome is not None:
+            if held.outcome is None:
+                continue
+            if held.streams < _STREAMS_MAX or (size := held.outcome.ByteSize()) < _LARGE_OUTCOME_BYTES:
                 actions += self._report(name, held)
+                continue
+            if held.streams == _STREAMS_MAX:
+                actions.append(Postponed(size))
+            self._postponed.append((size, name))
+        self._postponed.sort()
         if self._held:
             self._regular_at = now
             # The new times may have a wider margin.
@@ -257,6 +278,9 @@ class Leases:
     def tick(self, now: int) -> list[Action]:
         """Let time pass: stop attempts whose lease ends soon, send due heartbeats, and report a silent node."""
         actions = self._stop_expired(now) + self._heartbeat_if_due(now)
+        if self._postponed and self._connected and self._postponed_until <= now:
+            (_, name), self._postponed_until = self._postponed.pop(0), now + self._interval
+            actions += self._report(name, self._held[name]) if name in self._held else []
         silent = [beat for beat in self._beats.values() if beat.awaited and beat.sent_at + self._interval // 2 <= now]
         for beat in silent:
             beat.awaited = False
@@ -294,6 +318,7 @@ class Leases:
         self._regular_at = min(self._regular_at, now + self._interval // 2)
 
     def _report(self, lease: bytes, held: _Held) -> list[Action]:
+        held.streams += 1
         if not held.lines:
             return [Send(held.outcome)]
         # Nodes accept no lines after the outcome. This heartbeat needs no answer.

@@ -11,6 +11,9 @@ const HEARTBEAT_BYTES_MAX = 4 * 1024 * 1024;
 const LOG_DELAY_MS = 1000;
 /** So many ended leases are remembered, so that a late copy of a task is not executed. */
 const OVER_MAX = 16 * 1024;
+/** An outcome of this size may be what breaks streams. It is postponed once it was sent on `STREAMS_MAX` of them. */
+const LARGE_OUTCOME_BYTES = 64 * 1024;
+const STREAMS_MAX = 2;
 
 export interface Progress {
   readonly lease: Lease;
@@ -37,12 +40,16 @@ export interface Actions {
   refused(lease: Lease, number: number, why: string): void;
   /** The node does not answer heartbeats. */
   leaveNode(): void;
+  /** An outcome of this size was lost with two streams. A proxy may refuse it. */
+  postponed(bytes: number): void;
 }
 
 interface Held {
   deadline: number;
   /** Set when the attempt has ended. It is sent until a node acknowledges it. */
   ended: Ended | undefined;
+  /** On how many streams the outcome was sent. */
+  streams: number;
   readonly heartbeatTimeoutMs: number;
   /** The newest one, until it is known to be stored. `isSent` is about this stream. */
   checkpoint: { readonly number: number; readonly value: Stored; isSent: boolean } | undefined;
@@ -64,6 +71,18 @@ function bytesOf(stored: Stored): number {
   return isAppend(stored) ? stored.bytes : byteLength(stored);
 }
 
+/** The size of an outcome's values and texts. */
+function sizeOf({ outcome }: Ended): number {
+  if (outcome.kind === "succeeded") return byteLength(outcome.output);
+  let bytes = 0;
+  JSON.stringify(outcome, (_, value: unknown) => {
+    if (typeof value === "string") bytes += Buffer.byteLength(value);
+    if (value instanceof Uint8Array) bytes += value.byteLength;
+    return value instanceof Uint8Array || typeof value === "bigint" ? undefined : value;
+  });
+  return bytes;
+}
+
 export class Leases {
   readonly #actions: Actions;
   readonly #held = new Map<Lease, Held>();
@@ -74,6 +93,9 @@ export class Leases {
   /** The same leases as a ring, so that the oldest is found at once. */
   readonly #overRing: Lease[] = [];
   #overCount = 0;
+  /** The outcomes that wait on this stream, the smallest first. That one is sent at `#postponedUntil`. */
+  #postponed: { readonly lease: Lease; readonly bytes: number }[] = [];
+  #postponedUntil = 0;
   #leaseMs = 30_000;
   #intervalMs = 10_000;
   #isConnected = false;
@@ -107,6 +129,12 @@ export class Leases {
   tick(now: number): void {
     this.#stopExpired(now);
     this.#heartbeatIfDue(now);
+    const next = this.#isConnected && this.#postponedUntil <= now ? this.#postponed.shift() : undefined;
+    if (next) {
+      this.#postponedUntil = now + this.#intervalMs;
+      const held = this.#held.get(next.lease);
+      if (held) this.#report(next.lease, held);
+    }
     const silent = [...this.#beats.values()].filter((beat) => beat.isAwaited && beat.sentAt + this.#silenceMs <= now);
     for (const beat of silent) beat.isAwaited = false;
     if (silent.length > 0) this.#actions.leaveNode();
@@ -117,7 +145,18 @@ export class Leases {
     this.#leaseMs = leaseMs || this.#leaseMs;
     this.#intervalMs = intervalMs ? Math.min(intervalMs, this.#leaseMs / 2) : this.#leaseMs / 3;
     this.#isConnected = true;
-    for (const [lease, held] of this.#held) this.#report(lease, held);
+    this.#postponed = [];
+    this.#postponedUntil = now + this.#intervalMs;
+    for (const [lease, held] of this.#held) {
+      const bytes = held.ended && held.streams >= STREAMS_MAX ? sizeOf(held.ended) : 0;
+      if (bytes < LARGE_OUTCOME_BYTES) {
+        this.#report(lease, held);
+        continue;
+      }
+      if (held.streams === STREAMS_MAX) this.#actions.postponed(bytes);
+      this.#postponed.push({ lease, bytes });
+    }
+    this.#postponed.sort((one, other) => one.bytes - other.bytes);
     if (this.#held.size === 0) return;
     this.#regularAt = now;
     this.#heartbeat(now);
@@ -269,6 +308,7 @@ export class Leases {
     this.#held.set(lease, {
       deadline,
       ended: undefined,
+      streams: 0,
       heartbeatTimeoutMs,
       checkpoint: undefined,
       hasProgressed: false,
@@ -295,8 +335,10 @@ export class Leases {
     if (held.checkpoint?.isSent === false || held.logs?.bytes) this.#urgent.add(lease);
   }
 
-  #report(lease: Lease, { ended, logs }: Held): void {
+  #report(lease: Lease, held: Held): void {
+    const { ended, logs } = held;
     if (!ended) return;
+    held.streams++;
     // Nodes accept no lines after the outcome. This heartbeat needs no answer.
     if (logs?.bytes) this.#actions.sendHeartbeat(++this.#lastBeat, [lease], [{ lease, logs: logs.take() }]);
     this.#actions.sendOutcome(lease, ended);

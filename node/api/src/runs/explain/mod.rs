@@ -257,7 +257,7 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     let has_selectors = matches!(&step.kind, PlannedKind::Task(task) if !task.selectors.is_empty());
     let sub_queue = sub_queue_of(step, state);
     let slots = sub_queue.slots;
-    let QueueWorkers { of_queue, other_types, of_type, fitting, too_few_slots } =
+    let QueueWorkers { of_queue, other_types, of_type, fitting, drained_regions, too_few_slots } =
         dispatcher.workers_for(&sub_queue.of_namespace(namespace));
     let queue = &sub_queue.queue;
     if of_type == 0 {
@@ -282,6 +282,12 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     if let Some(most) = too_few_slots {
         return format!(
             "a worker for queue {queue:?} with {slots} slots: the largest has {most}; start one with a concurrency of {slots} or more"
+        );
+    }
+    if fitting.is_empty() && !drained_regions.is_empty() {
+        let regions = Vec::from_iter(drained_regions).join(", ");
+        return format!(
+            "a worker for queue {queue:?}: all that could take it are in a drained region ({regions}), see `quorus regions list`"
         );
     }
     if fitting.is_empty() && !has_selectors && state.journal.is_some() {

@@ -34,7 +34,7 @@ fn refusal(found: &[Inspection], lost: &[NodeId]) -> String {
 #[test]
 fn the_last_node_keeps_everything() {
     let plan = plan(&[folder(3, 3, &[[1, 2, 3]], 7)], &[1, 2].into()).unwrap();
-    assert_eq!(plan.recovery, Recovery { lost_since_ms: None, lost: [1, 2].into(), keepers: [(1, Some(13))].into() });
+    assert_eq!(plan.recovery, Recovery { holds: false, lost_since_ms: None, lost: [1, 2].into(), keepers: [(1, Some(13))].into() });
     let alone = [(0, Alone { node: 3, replica: 3, term: 5 }), (1, Alone { node: 3, replica: 13, term: 5 })];
     assert_eq!(plan.alone, BTreeMap::from(alone));
 }

@@ -50,6 +50,9 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
         ("Groups", plain(&groups_summary(status))),
         ("Replicas to move", html! { (status.moves.len()) }),
         ("Leaders in", plain(&status.leader_regions.join(", else "))),
+        ("Drained regions", plain(&Vec::from_iter(status.drained_regions.keys().cloned()).join(", "))),
+        ("Survives the loss of", plain(&quorus_text::survival(status))),
+        ("Lag", plain(&quorus_text::region_lag(status))),
         ("Format of stored data", status.format.as_ref().map(|format| html! { (format.active) }).unwrap_or_default()),
         ("Cluster", html! { code { (status.cluster_id) } }),
         ("Answered by", html! { "node " (status.answered_by) }),
@@ -64,7 +67,10 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
                 }
             }
             (map::map(status))
-            div id="problems" data-live { @if !reasons.is_empty() { (result(tone, "Problems", &reasons)) } }
+            div id="problems" data-live {
+                @if !reasons.is_empty() { (result(tone, "Problems", &reasons)) }
+                @if let Some(warning) = quorus_text::region_warning(status) { (result(Tone::Unsure, "Regions", &[with_code(&warning)])) }
+            }
             div class="columns" {
                 section id="seen" class="card" hidden {
                     h2 { "Since you opened this page" }

@@ -1,6 +1,6 @@
 //! Holds the whole cluster, and releases it. While it is held, no shard has a leader that decides, so nothing
 //! begins, fires or is delivered; see `supervisor`. A cluster that was restored from a backup begins
-//! held, and a cluster is held once another one was restored from its backup.
+//! held, and a cluster is held once another one was restored from its backup. A recovery may hold it, too.
 
 use quorus_engine::{Principal, Timestamp};
 use quorus_proto::log::{self, change_hold::Change};
@@ -9,6 +9,9 @@ use crate::{
     codec::{CodecError, principal_from_proto, principal_to_proto},
     system::{ClusterInfo, Switch, SystemStore, TimerShift, TimerShifts, replica::AppliedAt},
 };
+
+/// The reason of a hold that a recovery has asked for. It is stored, and tells this hold from others.
+pub const HELD_FOR_RECOVERY: &str = "it was recovered without its lost nodes, and lacks their last changes";
 
 /// Holds or releases the cluster. Since format 3.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,10 +53,13 @@ impl SystemStore {
         Some(held)
     }
 
-    /// True if the cluster is held because another one was restored from its backup. The only other hold is that of its own restore.
+    /// True if the cluster is held because another one was restored from its backup. The other holds are those of its own restore
+    /// or recovery.
     pub fn is_superseded(&self) -> bool {
         let restored_to = self.restore_report().ok().flatten().map(|report| report.mark_time_ms);
-        self.cluster().is_some_and(|cluster| cluster.held.as_ref().is_some_and(|held| Some(held.since.0) != restored_to))
+        self.cluster().is_some_and(|cluster| {
+            cluster.held.as_ref().is_some_and(|held| Some(held.since.0) != restored_to && held.reason != HELD_FOR_RECOVERY)
+        })
     }
 
     /// By how much timers are delayed, because the cluster was held when they were due.

@@ -46,6 +46,17 @@ pub enum MembersChange {
         /// The regions, the best first. Empty if leaders are everywhere.
         regions: Vec<String>,
     },
+    /// Drains a region, or ends that. Since format 6.
+    SetRegionDrained {
+        /// A value of the label `region`.
+        region: String,
+        /// False ends the drain.
+        drained: bool,
+        /// The principal who sent the command.
+        principal: Principal,
+        /// The reason that the principal gave.
+        reason: String,
+    },
     /// Changes the wanted state of a node.
     SetState {
         /// The node whose wanted state changes.
@@ -128,6 +139,10 @@ impl ClusterInfo {
                 self.nodes.get_mut(&node).is_some_and(|info| std::mem::replace(&mut info.labels, labels) != info.labels)
             }
             MembersChange::SetLeaderRegions { regions } => std::mem::replace(&mut self.leader_regions, regions) != self.leader_regions,
+            MembersChange::SetRegionDrained { region, drained: false, .. } => self.drained_regions.remove(&region).is_some(),
+            MembersChange::SetRegionDrained { region, principal, reason, .. } => {
+                self.drain_region(region, Switch { since: at.time, by: principal, reason })
+            }
             // The service has checked that the node can be spared, but another node may have been removed since then.
             MembersChange::SetState { node, state: NodeState::Removing, .. } if !self.can_spare(node) => false,
             MembersChange::SetState { node, state, principal, reason } => {
@@ -169,6 +184,16 @@ impl ClusterInfo {
         }
         self.nodes.insert(node, NodeInfo { address, incarnation, labels, ..NodeInfo::default() });
         Changed { changed: true, node: Some(node) }
+    }
+
+    fn drain_region(&mut self, region: String, by: Switch) -> bool {
+        // The service has checked that other nodes are left, but their region may have been drained since then.
+        let is_left = |node: &NodeId| self.region_of(*node) != region && !self.is_in_drained_region(*node);
+        if self.drained_regions.contains_key(&region) || !self.nodes.keys().any(is_left) {
+            return false;
+        }
+        self.drained_regions.insert(region, by);
+        true
     }
 
     /// True if the nodes that stay without this one can have all replicas of a shard.
@@ -298,6 +323,12 @@ pub(in crate::system) fn change_to_proto(change: &MembersChange) -> log::ChangeM
             Change::SetNodeLabels(log::SetNodeLabels { node_id: *node, labels: labels.clone().into_iter().collect() })
         }
         MembersChange::SetLeaderRegions { regions } => Change::SetLeaderRegions(log::SetLeaderRegions { regions: regions.clone() }),
+        MembersChange::SetRegionDrained { region, drained, principal, reason } => Change::SetRegionDrained(log::SetRegionDrained {
+            region: region.clone(),
+            drained: *drained,
+            principal: Some(principal_to_proto(principal)),
+            reason: reason.clone(),
+        }),
         MembersChange::SetState { node, state, principal, reason } => {
             let (state, boot_id) = state_to_proto(*state);
             Change::SetNodeState(log::SetNodeState {
@@ -334,6 +365,9 @@ pub(in crate::system) fn change_from_proto(proto: log::ChangeMembers) -> Result<
         }
         Change::SetNodeLabels(change) => MembersChange::SetLabels { node: change.node_id, labels: change.labels.into_iter().collect() },
         Change::SetLeaderRegions(log::SetLeaderRegions { regions }) => MembersChange::SetLeaderRegions { regions },
+        Change::SetRegionDrained(log::SetRegionDrained { region, drained, principal, reason }) => {
+            MembersChange::SetRegionDrained { region, drained, principal: principal.map(principal_from_proto).unwrap_or_default(), reason }
+        }
         Change::SetNodeState(change) => MembersChange::SetState {
             node: change.node_id,
             state: state_from_proto(change.state(), &change.boot_id),

@@ -4,6 +4,7 @@ pub(super) mod encoding;
 pub(super) mod groups;
 pub(super) mod key_scope;
 pub(super) mod members;
+pub(super) mod places;
 pub(super) mod recovery;
 pub(super) mod spread;
 
@@ -62,6 +63,8 @@ pub struct ClusterInfo {
     /// Regions in which leaders should be: the first one that answers counts. Empty if leaders are
     /// everywhere.
     pub leader_regions: Vec<String>,
+    /// The regions whose nodes lead nothing and whose workers get no tasks. Since format 6.
+    pub drained_regions: BTreeMap<String, Switch>,
     /// How many times the cluster was restored from a backup. It is a part of fencing tokens.
     pub era: u32,
     /// What lets lost starts have their idempotency keys again.

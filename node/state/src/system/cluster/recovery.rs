@@ -27,6 +27,9 @@ pub struct Recovery {
     /// Unix time in milliseconds from which on changes may be lost. Since format 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_since_ms: Option<i64>,
+    /// True if the cluster is held before the recovery is recorded. Only plans and data folders have this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub holds: bool,
 }
 
 impl Recovery {
@@ -37,7 +40,7 @@ impl Recovery {
 impl ClusterInfo {
     /// Removes the lost nodes from the cluster. Returns false if none of them is a member any more.
     pub(in crate::system) fn recover(&mut self, recovery: &Recovery) -> bool {
-        let Recovery { lost, keepers, lost_since_ms } = recovery;
+        let Recovery { lost, keepers, lost_since_ms, .. } = recovery;
         let left: Vec<NodeId> = self.nodes.keys().copied().filter(|node| !lost.contains(node)).collect();
         if left.is_empty() || left.len() == self.nodes.len() {
             return false;
@@ -113,6 +116,7 @@ pub(in crate::system) fn from_proto(proto: log::Recover) -> Recovery {
     let keeper = |shard: log::RecoveredShard| (shard.shard, Some(shard.keeper).filter(|keeper| *keeper != 0));
     Recovery {
         lost_since_ms: proto.lost_since_ms,
+        holds: false,
         lost: proto.lost_nodes.into_iter().collect(),
         keepers: proto.shards.into_iter().map(keeper).collect(),
     }
@@ -141,7 +145,8 @@ mod tests {
     #[test]
     fn the_cluster_goes_on_with_what_is_left() {
         let mut cluster = cluster(&[[1, 2, 3], [1, 4, 5], [3, 4, 5]]);
-        let recovery = Recovery { lost_since_ms: Some(7), lost: [3, 4, 5].into(), keepers: [(2, Some(21)), (3, None)].into() };
+        let recovery =
+            Recovery { holds: false, lost_since_ms: Some(7), lost: [3, 4, 5].into(), keepers: [(2, Some(21)), (3, None)].into() };
         assert_eq!(from_proto(to_proto(&recovery)), recovery, "it is stored as it is");
         assert!(cluster.recover(&recovery));
         assert_eq!(cluster.nodes.keys().copied().collect::<Vec<_>>(), [1, 2]);
@@ -160,7 +165,12 @@ mod tests {
 
     /// The replicas of each group after the loss of nodes 2 and 3, and the unfinished splits.
     fn recovered(mut cluster: ClusterInfo, keepers: &[(GroupId, Option<ReplicaId>)]) -> (Vec<(GroupId, Vec<ReplicaId>)>, usize) {
-        assert!(cluster.recover(&Recovery { lost_since_ms: None, lost: [2, 3].into(), keepers: keepers.iter().copied().collect() }));
+        assert!(cluster.recover(&Recovery {
+            holds: false,
+            lost_since_ms: None,
+            lost: [2, 3].into(),
+            keepers: keepers.iter().copied().collect()
+        }));
         let groups = cluster.groups().map(|(group, placement)| (group, placement.replicas.keys().copied().collect())).collect();
         (groups, cluster.new_groups.len())
     }
@@ -184,7 +194,7 @@ mod tests {
     #[test]
     fn the_other_replicas_join_the_keeper_again() {
         let mut cluster = cluster(&[[1, 2, 3]]);
-        assert!(cluster.recover(&Recovery { lost_since_ms: None, lost: [3, 4].into(), keepers: [(1, Some(12))].into() }));
+        assert!(cluster.recover(&Recovery { holds: false, lost_since_ms: None, lost: [3, 4].into(), keepers: [(1, Some(12))].into() }));
         let placement = &cluster.placements[&1];
         assert!(placement.replicas[&11].learner && !placement.replicas[&12].learner && placement.is_moving());
     }

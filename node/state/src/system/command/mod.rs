@@ -217,6 +217,7 @@ impl SystemCommand {
             Self::ActivateFormat(format) => *format,
             Self::RegisterCluster(cluster) => cluster.format,
             Self::SetUnverifiedApprovals { .. } => Format::V2,
+            Self::ChangeMembers(MembersChange::SetRegionDrained { .. }) => Format::V6,
             Self::ChangeMembers(_)
             | Self::SetBackup(_)
             | Self::CommitMark(_)

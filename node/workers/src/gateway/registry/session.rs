@@ -17,6 +17,8 @@ pub(super) struct Session {
     /// Its `capacity` is the last one above 0 that the worker has named.
     pub(super) register: v1::RegisterWorker,
     pub(super) capacity: u32,
+    /// The worker's label `region`, or else that of this node.
+    pub(super) region: String,
     /// True if an operator has drained the worker: it gets no new tasks, whatever its capacity.
     pub(super) drained: bool,
     /// When the worker's stream began.
@@ -58,6 +60,8 @@ pub struct SessionView {
     pub incarnation: String,
     /// Labels of the worker.
     pub labels: BTreeMap<String, String>,
+    /// The worker's label `region`, or else that of this node.
+    pub region: String,
     /// Types of the tasks that the worker can execute. Empty: all.
     pub task_types: Vec<String>,
     /// When the worker's stream began.
@@ -137,6 +141,7 @@ impl Session {
                 labels: self.register.labels.clone(),
                 held: self.held.keys().filter(|lease| shard == 0 || LeaseName::decode_shard(lease) == Some(shard)).cloned().collect(),
                 shard,
+                region: self.region.clone(),
                 slots: self.register.capacity,
                 task_types: self.register.task_types.clone(),
             })),
@@ -167,6 +172,7 @@ impl Session {
     /// The worker's session, as operators see it.
     pub(super) fn view(&self) -> SessionView {
         SessionView {
+            region: self.region.clone(),
             name: self.register.name.clone(),
             incarnation: self.register.incarnation.clone(),
             labels: self.register.labels.clone(),
