@@ -67,7 +67,9 @@ impl Access {
     pub async fn admit(&self, request: Request<Body>) -> Result<Admitted, Refused> {
         // Clients and workers give up after a refusal, so a node that is still joining sends them to another node. It may
         // lack their keys, or take the cluster for secure although it is mixed by now.
-        let is_in_doubt = self.lacks_rules() && methods::needs_of(request.uri().path().trim_start_matches('/')) != Some(Needs::Node);
+        // The same holds for a request that a node forwards, of whose arrival this one has not heard yet.
+        let is_outdated = self.lacks_rules() || request.extensions().get::<ConnectedPeer>().is_some_and(|peer| self.may_be_new_node(peer));
+        let is_in_doubt = is_outdated && methods::needs_of(request.uri().path().trim_start_matches('/')) != Some(Needs::Node);
         self.judge(request).await.map_err(|refused| match refused.status.code() {
             Code::Unauthenticated | Code::PermissionDenied if is_in_doubt => {
                 let message = "this node has not received the access rules of the cluster yet; try again, or ask another node";

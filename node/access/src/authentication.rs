@@ -62,6 +62,13 @@ impl Access {
         is_listed.then_some(node)
     }
 
+    /// True if the caller has a certificate of this cluster for a node that may have joined since this one last heard of group 0.
+    pub(super) fn may_be_new_node(&self, peer: &ConnectedPeer) -> bool {
+        let node = peer.certificate.as_ref().and_then(|certificate| self.inner.trust.node_in(certificate));
+        let cluster = self.inner.system.cluster();
+        node.zip(cluster).is_some_and(|(node, cluster)| !cluster.trust.certified.contains_key(&node) && !cluster.has_removed(node))
+    }
+
     /// Checks that a node sent a call to an internal method, in a cluster that does not enforce access rules. That is
     /// only possible in the mode `mixed`, and if every node has a certificate.
     ///
