@@ -145,6 +145,6 @@ mod tests {
         assert!(changing.iter().all(|scene| scene.formats_hidden_for.is_none()));
         let planned = scenes.iter().flat_map(|scene| &scene.faults).filter(|fault| matches!(fault.what, FaultKind::Members(_)));
         let kinds: BTreeSet<&str> = planned.map(|fault| fault.what.kind()).collect();
-        assert_eq!(kinds.len(), KINDS.len() + 1, "{kinds:?}");
+        assert_eq!(kinds.len(), KINDS.len() + 2, "with joins, and drains of regions: {kinds:?}");
     }
 }

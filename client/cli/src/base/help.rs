@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("for workers", &["worker", "workers", "queues", "limits", "breakers"]),
     ("to observe", &["report", "slo", "maintenance", "notifiers", "audit", "mcp"]),
     ("for security", &["login", "auth", "secrets", "policies", "trust"]),
-    ("for the cluster", &["cluster", "nodes", "backup", "restore", "bench"]),
+    ("for the cluster", &["cluster", "nodes", "regions", "backup", "restore", "bench"]),
     ("for this program", &["context", "api", "completions", "version"]),
 ];
 
