@@ -267,10 +267,10 @@ impl<'e> StepView<'e> {
         self.events.iter().copied().filter(move |(_, event)| event.r#type() == kind)
     }
 
-    /// The event that asked an attempt to stop.
+    /// The last event that asked an attempt to stop. A timeout can follow the request of a cancellation.
     pub(super) fn request_to_stop(&self, attempt: &Attempt<'_>) -> Option<&'e HistoryEvent> {
         let live = attempt.leased.sequence..attempt.ended.map_or(u64::MAX, |ended| ended.sequence);
-        self.of_type(EventType::StepCancelRequested).map(|(_, event)| event).find(|event| live.contains(&event.sequence))
+        self.of_type(EventType::StepCancelRequested).map(|(_, event)| event).filter(|event| live.contains(&event.sequence)).last()
     }
 }
 
