@@ -161,7 +161,8 @@ pub(crate) fn draw(scene: &Scene, first: u64) -> Vec<Planned> {
         is_cut = !is_cut;
     }
     let (at, lasts) = (Duration::from_millis(dice.between(20_000, 45_000)), Duration::from_millis(dice.between(2_000, 8_000)));
-    let what = FaultKind::Members(Change::DrainRegion(if dice.percent(50) { regions.leaders[0] } else { *dice.one_of(&NAMES) }));
+    let region = if dice.percent(50) { regions.leaders[0] } else { *dice.one_of(&NAMES) };
+    let what = FaultKind::Members(Change::DrainRegion(region));
     faults.extend(plan::fit(scene, at, lasts).map(|lasts| Planned { id: first + faults.len() as u64, at, lasts, what }));
     faults
 }

@@ -435,15 +435,6 @@ fn format_3_keeps_its_bytes() {
 }
 
 #[test]
-fn the_drain_of_a_region_has_format_6() {
-    let change = MembersChange::SetRegionDrained { region: "eu".into(), drained: true, principal: principal(), reason: "why".into() };
-    let (command, time) = (SystemCommand::ChangeMembers(change), Timestamp(7));
-    let bytes = command.encode(time, Format::V3);
-    golden::check("system_set_region_drained_v6", &bytes);
-    assert_eq!(SystemCommand::decode(bytes).unwrap(), (time, command));
-}
-
-#[test]
 fn members_change_from_format_3_on() {
     let mut group = Group::new();
     let add = || {

@@ -110,4 +110,19 @@ mod tests {
         assert_eq!(remainders(&["eu", "eu", "us", "us"]), [[3, 4].into(), [1, 2].into()]);
         assert!(remainders(&["eu", "eu", "us"]).is_empty() && remainders(&["eu", "eu", "us", "us", "ap"]).is_empty());
     }
+
+    #[test]
+    fn the_drain_of_a_region_has_format_6() {
+        use crate::{
+            codec::golden,
+            formats::Format,
+            system::{MembersChange, SystemCommand},
+        };
+        let principal = quorus_engine::Principal { subject: "ada".into(), ..Default::default() };
+        let change = MembersChange::SetRegionDrained { region: "eu".into(), drained: true, principal, reason: "why".into() };
+        let (command, time) = (SystemCommand::ChangeMembers(change), quorus_engine::Timestamp(7));
+        let bytes = command.encode(time, Format::V3);
+        golden::check("system_set_region_drained_v6", &bytes);
+        assert_eq!(SystemCommand::decode(bytes).unwrap(), (time, command));
+    }
 }
