@@ -131,6 +131,10 @@ class Gate:
         self._listener.listen()
         threading.Thread(target=self._accept, daemon=True).start()
 
+    def stall(self) -> None:
+        """Takes connections from now on, and never answers."""
+        self._listener.listen()
+
     def _accept(self) -> None:
         while True:
             near, _ = self._listener.accept()

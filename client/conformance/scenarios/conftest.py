@@ -62,7 +62,7 @@ class Suite:
         self.keys = folder / "keys"
         self.keys.write_text(f"k1:{base64.b64encode(os.urandom(32)).decode()}\n")
         self.encryption = {"QUORUS_ENCRYPTION_KEYS": str(self.keys), "QUORUS_ENCRYPT": "card"}
-        queues = [f"--queue={library.name}{use}" for library in libraries for use in ("", "-own")]
+        queues = [f"--queue={library.name}{use}" for library in libraries for use in ("", "-own", "-elsewhere")]
         self.worker_key = cluster.key("crew", *queues)
         rule = {"api_version": "quorus/v1", "kind": "Secret", "metadata": {"name": "token"}}
         cluster.quorus("secrets", "apply", "-f", "-", stdin=json.dumps({**rule, "spec": {"namespaces": ["default"]}}))

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -262,6 +263,18 @@ func (n *Node) check(ctx context.Context, timeout time.Duration, anyCluster bool
 
 // Serves reports whether the node answers, and has a majority.
 func (n *Node) Serves(ctx context.Context) bool { return n.check(ctx, answerTime, false).serves }
+
+// NextThatAnswers returns the first node after current that answers a health check. If there is none, it returns current,
+// which may be the address of a proxy.
+func NextThatAnswers(ctx context.Context, nodes []*Node, current *Node) *Node {
+	at := slices.Index(nodes, current)
+	for _, node := range slices.Concat(nodes[at+1:], nodes[:max(at, 0)]) {
+		if node.check(ctx, answerTime, false).answered {
+			return node
+		}
+	}
+	return current
+}
 
 // Stream is a streaming call at one node. One goroutine may send while another one receives.
 type Stream struct {

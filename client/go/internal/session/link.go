@@ -38,8 +38,8 @@ type link struct {
 	aliveInterval                   time.Duration
 	// Looks are counted, not time. So a worker that did not run itself reads its stream before it blames the node.
 	emptyLooks int
-	unanswered bool
 	moving     bool
+	searching  bool
 
 	// These are set when the link is left. There is no error if the worker has left the node itself.
 	err  error
@@ -294,6 +294,25 @@ func (s *session) moveTo(node *conn.Node) {
 		s.update(func(time.Duration) {
 			if l.moving = false; serves && s.link == l && !s.stopped {
 				s.leave(nil, node)
+			}
+		})
+	})
+}
+
+// moveOn opens the next stream at the next node that answers. The stream stays until that node is found: perhaps only one
+// shard has no leader, and the leases of the others are still renewed here.
+func (s *session) moveOn() {
+	l := s.link
+	if l == nil || l.searching {
+		return
+	}
+	l.searching = true
+	s.tell(silence, "heartbeats are not answered: the node hangs, or a shard has no leader. Trying the others")
+	l.helpers.Go(func() {
+		next := conn.NextThatAnswers(l.ctx, s.Nodes.All(), l.node)
+		s.update(func(time.Duration) {
+			if s.link == l && !s.stopped {
+				s.leave(nil, next)
 			}
 		})
 	})

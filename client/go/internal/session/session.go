@@ -217,10 +217,6 @@ func (s *session) update(change func(now time.Duration)) {
 	s.awakeAt = now
 	if s.table.NextTick() <= now && !s.stopped {
 		s.table.Tick(now)
-		if s.link != nil && s.link.unanswered {
-			s.tell(silence, "heartbeats are not answered: the node hangs, or a shard has no leader. Trying the others")
-			s.leave(nil, nil)
-		}
 	}
 	change(now)
 	if s.draining && s.table.Len() == 0 && len(s.live) == 0 {
@@ -344,7 +340,7 @@ func (s *actions) Refused(lease string, number int, why string) {
 	}
 }
 
-func (s *actions) LeaveNode() { s.link.unanswered = true }
+func (s *actions) LeaveNode() { (*session)(s).moveOn() }
 
 func (s *actions) Postponed(bytes int) {
 	s.Logger.Warn(fmt.Sprintf("an outcome of %d bytes was lost with two streams, so a proxy may refuse it. It is tried again between other tasks. "+

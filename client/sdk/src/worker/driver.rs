@@ -246,6 +246,7 @@ impl Driver {
                 info!(target: LOG, node = link.address(), "the tasks come from another node, connecting to it");
                 self.leases.disconnected();
             }
+            LinkEvent::MovedOn => self.leases.disconnected(),
         }
         Ok(())
     }
@@ -437,8 +438,7 @@ impl Driver {
                     } else {
                         debug!(target: LOG, node = link.address(), "heartbeats are not answered here either");
                     }
-                    self.leases.disconnected();
-                    link.leave();
+                    link.move_on();
                 }
             }
         }

@@ -9,6 +9,9 @@
 //!
 //! A node that only passes tasks on names the node that they come from. The worker goes there if that is one of its own
 //! nodes, is as near as any, and serves. It keeps its stream until it knows that.
+//!
+//! It also keeps a stream with unanswered heartbeats until it has found a node that answers. Perhaps only one shard has no
+//! leader, and the leases of the others are still renewed there.
 
 use std::{
     future::Future,
@@ -51,6 +54,8 @@ const TASK_BYTES_MAX: usize = 64 * 1024 * 1024;
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
 /// Time limit for a node to accept a stream and answer `register`.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the health check of each node, when the worker looks for the next one.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a stream breaks sooner than this, it counts as never opened. Otherwise a node that closes
 /// each stream at once would be asked again without a pause.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
@@ -74,6 +79,8 @@ pub(super) enum LinkEvent {
     Nearer,
     /// The link has closed its stream, and goes to the node that was given to [`Link::consider`].
     Followed,
+    /// The link has closed its stream after [`Link::move_on`].
+    MovedOn,
 }
 
 struct Opened {
@@ -84,6 +91,8 @@ struct Opened {
     credential: Option<AsciiMetadataValue>,
     at: Instant,
     better: Option<BetterNode>,
+    /// The search of [`Link::move_on`].
+    next_node: Option<Pin<Box<dyn Future<Output = Arc<Node>> + Send>>>,
     silence: Silence,
     heard_at: Instant,
 }
@@ -219,6 +228,23 @@ impl Link {
         self.state = State::Waiting(Instant::now() + delay);
     }
 
+    /// Begins to look for the next node that answers. [`LinkEvent::MovedOn`] comes later. If there is none, the next stream goes
+    /// to the current address, which may be that of a proxy.
+    pub(super) fn move_on(&mut self) {
+        let (view, current) = (Arc::clone(&self.view), self.rotation.index());
+        let State::Open(open) = &mut self.state else { return };
+        open.next_node.get_or_insert_with(|| {
+            Box::pin(async move {
+                for node in view.nodes[current + 1..].iter().chain(&view.nodes[..current]) {
+                    if timeout(ANSWER_TIMEOUT, health(Arc::clone(node))).await.is_ok_and(|health| health != Health::Gone) {
+                        return Arc::clone(node);
+                    }
+                }
+                Arc::clone(&view.nodes[current])
+            })
+        });
+    }
+
     /// Closes the sending side of the stream, and waits until the node has closed its side, too.
     pub(super) async fn close(self) {
         if let State::Open(open) = self.state {
@@ -255,6 +281,13 @@ impl Link {
                             }
                             self.follow(&node);
                             return LinkEvent::Followed;
+                        }
+                        node = found(&mut open.next_node) => {
+                            self.leave();
+                            if let Some(index) = self.view.index_of(&node) {
+                                self.rotation.go_to(index);
+                            }
+                            return LinkEvent::MovedOn;
                         }
                         received = open.responses.message() => received,
                         () = open.silence.lasts() => {
@@ -324,6 +357,14 @@ async fn checked(better: &mut Option<BetterNode>) -> (Arc<Node>, Health) {
     checked
 }
 
+/// Waits for the end of a search. Never returns if there is none.
+async fn found(search: &mut Option<impl Future<Output = Arc<Node>> + Unpin>) -> Arc<Node> {
+    match search {
+        Some(search) => search.await,
+        None => std::future::pending().await,
+    }
+}
+
 fn rotation(view: &View, first: usize) -> Rotation {
     Rotation::new(view.nodes.len(), first, Backoff::new(BACKOFF_INITIAL, BACKOFF_CAP))
 }
@@ -347,7 +388,7 @@ async fn open(node: &Node, register: RegisterWorker, silent_streams: u32) -> Res
     match responses.message().await? {
         Some(WorkResponse { message: Some(Message::Registered(registered)) }) => {
             let (silence, at) = (Silence::new(Duration::from_millis(registered.alive_interval_ms), silent_streams), Instant::now());
-            Ok(Opened { requests, responses, registered, credential, at, better: None, silence, heard_at: at })
+            Ok(Opened { requests, responses, registered, credential, at, better: None, next_node: None, silence, heard_at: at })
         }
         Some(_) => Err(Status::internal("the node answered `register` with something else")),
         None => Err(Status::unavailable("the node closed the stream")),

@@ -249,6 +249,15 @@ class Transport:
             return False
         return any(one.serves for one in (await self._survey(others)).values())
 
+    async def next_that_answers(self, current: Node) -> Node:
+        """Return the first node after ``current`` that answers. Without one, return ``current``: it may be a proxy."""
+        nodes = self._cluster.nodes
+        at = nodes.index(current) if current in nodes else -1
+        for node in (*nodes[at + 1 :], *nodes[: max(at, 0)]):
+            if await self._health(node):
+                return node
+        return current
+
     async def _health(self, node: Node, timeout: float = _HEALTH_TIMEOUT) -> _Health | None:
         """Check the health of a node. ``None`` if it can't be reached."""
         check = self._channel(node).unary_unary("/grpc.health.v1.Health/Check")

@@ -306,6 +306,10 @@ class Driver:
         self.carry_out(self.leases.registered(now, lease, interval))
         self.ready.set()
 
+    def found_next_node(self) -> None:
+        """Leave the node that has not answered heartbeats."""
+        self._leave("silent", "heartbeats are not answered: the node hangs, or a shard has no leader")
+
     def closed(self, error: ApiError) -> None:
         """See ``Listener``."""
         self.leases.disconnected()
@@ -358,7 +362,7 @@ class Driver:
                         size,
                     )
                 case LeaveNode():
-                    self._leave("silent", "heartbeats are not answered: the node hangs, or a shard has no leader")
+                    self._link.move_on(self._transport)
         if self.leases.next_tick() < self._alarm_at or self._is_drained():
             self._alarm.notify()
 

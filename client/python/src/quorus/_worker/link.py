@@ -12,14 +12,16 @@ import random
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import Future
 from typing import Any, Protocol
 
 import grpc
 
-from quorus._client import status
+from quorus._client import background, status
 from quorus._client.nodes import Cluster, Node
 from quorus._client.retry import SETTLED_AFTER, Rotation
 from quorus._client.status import NoAnswer
+from quorus._client.transport import Transport
 from quorus._errors import ApiError
 from quorus._proto import Message, v1
 from quorus._worker.leases import MILLISECOND, NEVER, SECOND
@@ -44,6 +46,9 @@ class Listener(Protocol):
 
     def closed(self, error: ApiError) -> None:
         """Take the reason why the current stream has broken, or could not be opened."""
+
+    def found_next_node(self) -> None:
+        """Leave the current stream, as :meth:`Link.move_on` has asked for."""
 
 
 class Outbox:
@@ -97,6 +102,7 @@ class _Stream:
         self.heard_at = 0.0
         self.look_every = 0
         self.empty_looks = 0
+        self.search: Future[None] | None = None
 
     def __iter__(self) -> Iterator[Message]:
         for response in self.call:
@@ -120,6 +126,7 @@ class Link:
         self._listener = listener
         self._rotation = Rotation(cluster.nodes, cluster.nodes[0])
         self._stream: _Stream | None = None
+        self._next: Node | None = None
         self._closing = threading.Event()
 
     @property
@@ -140,6 +147,9 @@ class Link:
                 self._rotation.succeeded()
             was_far = registered_at is not None and not cluster.is_nearest(self.node)
             pause = self._rotation.failed()
+            if self._next and self._next in self._rotation.nodes:
+                self._rotation.node = self._next
+            self._next = None
             if was_far or (cluster.nodes, cluster.near) != (self._rotation.nodes, near):
                 first = self.node if cluster.is_nearest(self.node) else cluster.near[0]
                 self._rotation, near = Rotation(cluster.nodes, first), cluster.near
@@ -202,6 +212,21 @@ class Link:
         is_settled = since is not None and time.monotonic() >= since + SETTLED_AFTER
         return is_settled and not self._cluster.is_nearest(self.node)
 
+    def move_on(self, transport: Transport) -> None:
+        """Begin to look for the next node that answers. The stream stays until then.
+
+        Perhaps only one shard has no leader, and the leases of the others are still renewed here.
+        """
+        if self._stream and not self._stream.search:
+            self._stream.search = background.submit(self._search(transport, self._stream))
+
+    async def _search(self, transport: Transport, stream: _Stream) -> None:
+        node = await transport.next_that_answers(self.node)
+        with self._listener.lock:
+            if self._stream is stream and not self._closing.is_set():
+                self._next = node
+                self._listener.found_next_node()
+
     def send(self, request: Message) -> None:
         """Send a message. Without a stream it is dropped: all that matters is sent again on the next one."""
         if self._stream and self._stream.registered_at is not None:
@@ -213,6 +238,8 @@ class Link:
         if stream:
             stream.call.cancel()
             stream.outbox.close()
+            if stream.search:
+                stream.search.cancel()
 
     def close(self) -> None:
         """End the sending side of the stream, and open no other. :meth:`run` returns when the node ends its side."""

@@ -260,7 +260,7 @@ export class Driver {
     if (this.#isSilent) {
       this.#isSilent = false;
       this.#tell("silence", "heartbeats are not answered: the node hangs, or a shard has no leader. Trying the others");
-      this.#link.leave();
+      void this.#link.moveOn();
     }
     this.#afterEvent();
   }

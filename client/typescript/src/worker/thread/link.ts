@@ -9,6 +9,8 @@ import type { Request } from "./wire.js";
 
 /** The time for a node to accept a stream and answer `register`. */
 const OPEN_MS = 5000;
+/** The time limit for the health check of each node, when the worker looks for the next one. */
+const ANSWER_MS = 2000;
 /** A stream that breaks sooner counts as never opened. Otherwise a node that closes each one would get no rest. */
 const SETTLED_MS = 2000;
 /** The time for the node to see the end of the stream. */
@@ -36,6 +38,8 @@ export class Link {
   #stream: Stream<WorkResponse> | undefined;
   /** Set while a node has accepted the stream. */
   #registeredAt: number | undefined;
+  /** The stream that ends when the next node is found. */
+  #leaving: Stream<WorkResponse> | undefined;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
   #heardAt = 0;
@@ -76,6 +80,24 @@ export class Link {
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => void this.#connect(), pause);
     this.#events.closed(error);
+  }
+
+  /**
+   * Goes to the next node that answers. The stream stays until that node is found: perhaps only one shard has no leader,
+   * and the leases of the others are still renewed here. If none answers, the next stream goes to the current address,
+   * which may be that of a proxy.
+   */
+  async moveOn(): Promise<void> {
+    const [stream, nodes, current] = [this.#stream, this.#nodes.all, this.#node];
+    if (!stream || stream === this.#leaving) return;
+    this.#leaving = stream;
+    const at = nodes.indexOf(current);
+    for (const node of [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))]) {
+      const health = await node.health(ANSWER_MS, this.#nodes.closed);
+      if (this.#stream !== stream) return;
+      if (health) return this.leave(undefined, node);
+    }
+    this.leave(undefined, current);
   }
 
   async close(): Promise<void> {
