@@ -365,7 +365,7 @@ fn command_of(kind: &'static Kind) -> Command {
     if kind.lasting {
         let help = format!("How long, at most 10m [default: {} ms]", kind.for_ms);
         command = command.arg(Arg::new("for").long("for").value_parser(duration).value_name("TIME").help(help));
-        let pauses = flag("pauses", "Measure how long starts, steps and timers pause; --node is leader, follower or a number");
+        let pauses = flag("pauses", "Measure how long starts, steps and timers pause; --node is leader, follower, a number or a region");
         let again = Arg::new("again").long("again").value_parser(clap::value_parser!(u64)).value_name("N").requires("pauses");
         command = command
             .arg(pauses.requires("wait").conflicts_with("measure"))

@@ -1,5 +1,6 @@
 //! Measures what users notice of a sick node: `--pauses`. One client and one worker are connected to that node when the
 //! fault begins, and another pair to a healthy one. Each client starts ten runs a second: a task, a timer, and a task.
+//! For a lost region, the sick node is one of its nodes.
 //!
 //! | figure | meaning |
 //! |---|---|
@@ -27,7 +28,10 @@ use tokio::{
 };
 
 use super::{name::FaultName, order::Order};
-use crate::stage::target::TargetArgs;
+use crate::stage::{
+    card::{Card, LinkCard},
+    target::TargetArgs,
+};
 
 const START_EVERY: Duration = Duration::from_millis(100);
 const TIMER: Duration = Duration::from_millis(200);
@@ -56,25 +60,17 @@ type Runs = Arc<Mutex<BTreeMap<String, Run>>>;
 pub(super) async fn measure(mut order: Order, target: &TargetArgs, again: u64) -> anyhow::Result<BTreeMap<String, u64>> {
     let nodes = target.nodes()?;
     ensure!(nodes.len() >= 3, "--pauses needs three nodes");
-    let leader = View::take(nodes.clone()).await.leaders().get(&1).copied().context("shard 1 has no leader")?;
-    let followers: Vec<u64> = nodes.iter().map(|(node, _)| *node).filter(|node| *node != leader).collect();
-    let sick = match order.target.as_deref() {
-        None | Some("leader") => leader,
-        Some("follower") => followers[0],
-        Some(other) => other
-            .parse()
-            .ok()
-            .filter(|node| nodes.iter().any(|(known, _)| known == node))
-            .context("--pauses needs --node leader, follower or NUMBER")?,
+    let (sick, healthy, reached) = if order.kind == FaultName::RegionLost.as_str() {
+        of_region(&order, target)?
+    } else {
+        let (sick, healthy) = of_node(&mut order, &nodes).await?;
+        (sick, healthy, nodes.clone())
     };
-    // A bridge reaches all. So it is the healthy node, and the sick one is cut off from the third.
-    let healthy = followers[usize::from(sick != followers[1])];
-    order.target = Some(if order.kind == FaultName::PartitionBridge.as_str() { healthy } else { sick }.to_string());
 
     let (runs, mut load) = (Runs::default(), JoinSet::new());
     let (mut workers, prefix) = (JoinSet::new(), format!("unrecorded-pauses-{}", std::process::id()));
     for node in [sick, healthy] {
-        let (endpoints, name) = (endpoints_from(&nodes, node), format!("{prefix}-{node}"));
+        let (endpoints, name) = (endpoints_from(&reached, node), format!("{prefix}-{node}"));
         let client = Client::with_endpoints(endpoints.clone())?;
         let revision = define(&client, &name).await?;
         connect_worker(&endpoints, &name, &runs, &mut workers).await?;
@@ -128,6 +124,37 @@ pub(super) async fn measure(mut order: Order, target: &TargetArgs, again: u64) -
         figure::add(folder, figures.iter().map(|(name, value)| (format!("pauses.{name}"), *value)))?;
     }
     Ok(figures)
+}
+
+/// Chooses the sick node and a healthy one, and aims the order.
+async fn of_node(order: &mut Order, nodes: &[(u64, String)]) -> anyhow::Result<(u64, u64)> {
+    let leader = View::take(nodes.to_vec()).await.leaders().get(&1).copied().context("shard 1 has no leader")?;
+    let followers: Vec<u64> = nodes.iter().map(|(node, _)| *node).filter(|node| *node != leader).collect();
+    let sick = match order.target.as_deref() {
+        None | Some("leader") => leader,
+        Some("follower") => followers[0],
+        Some(other) => other
+            .parse()
+            .ok()
+            .filter(|node| nodes.iter().any(|(known, _)| known == node))
+            .context("--pauses needs --node leader, follower or NUMBER")?,
+    };
+    // A bridge reaches all. So it is the healthy node, and the sick one is cut off from the third.
+    let healthy = followers[usize::from(sick != followers[1])];
+    order.target = Some(if order.kind == FaultName::PartitionBridge.as_str() { healthy } else { sick }.to_string());
+    Ok((sick, healthy))
+}
+
+/// Chooses a node of the region that is lost, and another one. Also returns the addresses at which the nodes are as far away as
+/// for the stage's clients.
+fn of_region(order: &Order, target: &TargetArgs) -> anyhow::Result<(u64, u64, Vec<(u64, String)>)> {
+    let region = order.target.as_deref().context("--pauses needs --region NAME")?;
+    let region = region.strip_prefix("region:").unwrap_or(region);
+    let card = Card::read(target.folder().context("regions need a cluster of `quorus-chaos cluster up`")?)?;
+    let node = |is_lost: bool| card.nodes.iter().find(|node| (node.region == region) == is_lost).map(|node| node.id);
+    let (sick, healthy) = node(true).zip(node(false)).with_context(|| format!("`{region}` is not one of several regions"))?;
+    let reached = |link: &LinkCard| Some((link.name.strip_prefix("link-client-")?.parse().ok()?, format!("127.0.0.1:{}", link.port)));
+    Ok((sick, healthy, card.links.iter().filter_map(reached).collect()))
 }
 
 /// The endpoints of all nodes, that of `first` first. They are spelled in another way than the nodes do, so that neither
