@@ -22,11 +22,14 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut prost = tonic_prost_build::Config::new();
     prost.bytes(["."]).btree_map(["."]).enable_type_names();
-    // Few steps have a journal or a repair, and all others would pay for their size in each copy of these messages.
+    // Few steps have a journal, a repair or a route, and all others would pay for their size in each copy of these messages.
     for field in [
         "log.v1.Event.kind.step_journaled",
         "log.v1.Outcome.kind.suspended",
+        "log.v1.StepLeased.route",
+        "log.v1.StepQueued.route",
         "log.v1.StepState.journal",
+        "log.v1.StepState.route",
         "v1.HistoryEvent.journal",
         "v1.StepState.journal",
         "v1.StepState.repair",

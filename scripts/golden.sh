@@ -254,6 +254,8 @@ if ((format >= 6)); then
     until_true "run amended stays held" has_event amended attention_requested 2
     start once once
     until_step once pay leased
+    start routed routed
+    until_step routed work leased
     # This changes nothing, so its record has no events.
     quietly runs resume once
     QUORUS_REGION=far "$programs/quorus-chaos" conformance worker --queue far >"$work/far.log" 2>&1 &

@@ -22,6 +22,7 @@ impl Credits for Room {
     fn take(
         &mut self,
         _: &str,
+        _: Option<&quorus_engine::Route>,
         _: &quorus_engine::PlannedStep,
         _: &quorus_engine::PlannedTask,
         _: &quorus_engine::RunInfo,

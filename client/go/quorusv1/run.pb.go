@@ -2046,7 +2046,11 @@ type HistoryEvent struct {
 	// The violation of a policy.
 	Violation *PolicyViolation `protobuf:"bytes,50,opt,name=violation,proto3" json:"violation,omitempty"`
 	// The new entry of a journal, or the one that a suspended attempt waits for. Its value is in `payload`, and its failure in `failure`.
-	Journal       *JournalEntry `protobuf:"bytes,51,opt,name=journal,proto3" json:"journal,omitempty"`
+	Journal *JournalEntry `protobuf:"bytes,51,opt,name=journal,proto3" json:"journal,omitempty"`
+	// The queue of a task, or that of each pool. Only in its first event, and only if it computes a queue or a selector.
+	Queues []string `protobuf:"bytes,52,rep,name=queues,proto3" json:"queues,omitempty"`
+	// Its selectors, in the same events.
+	Selectors     map[string]string `protobuf:"bytes,53,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2343,6 +2347,20 @@ func (x *HistoryEvent) GetViolation() *PolicyViolation {
 func (x *HistoryEvent) GetJournal() *JournalEntry {
 	if x != nil {
 		return x.Journal
+	}
+	return nil
+}
+
+func (x *HistoryEvent) GetQueues() []string {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+func (x *HistoryEvent) GetSelectors() map[string]string {
+	if x != nil {
+		return x.Selectors
 	}
 	return nil
 }
@@ -2851,7 +2869,7 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\"g\n" +
 	"\x11ListItemsResponse\x12*\n" +
 	"\x05items\x18\x01 \x03(\v2\x14.quorus.v1.StepStateR\x05items\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x85\v\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa1\f\n" +
 	"\fHistoryEvent\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12(\n" +
@@ -2899,11 +2917,16 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"childAgain\x12\x17\n" +
 	"\adry_run\x18F \x01(\bR\x06dryRun\x128\n" +
 	"\tviolation\x182 \x01(\v2\x1a.quorus.v1.PolicyViolationR\tviolation\x121\n" +
-	"\ajournal\x183 \x01(\v2\x17.quorus.v1.JournalEntryR\ajournal\x1a8\n" +
+	"\ajournal\x183 \x01(\v2\x17.quorus.v1.JournalEntryR\ajournal\x12\x16\n" +
+	"\x06queues\x184 \x03(\tR\x06queues\x12D\n" +
+	"\tselectors\x185 \x03(\v2&.quorus.v1.HistoryEvent.SelectorsEntryR\tselectors\x1a8\n" +
 	"\n" +
 	"UsageEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xfb\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1a<\n" +
+	"\x0eSelectorsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfb\x01\n" +
 	"\x0fPolicyViolation\x12\x16\n" +
 	"\x06policy\x18\x01 \x01(\tR\x06policy\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x12\n" +
@@ -3021,7 +3044,7 @@ func file_quorus_v1_run_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_run_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_quorus_v1_run_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_quorus_v1_run_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_quorus_v1_run_proto_goTypes = []any{
 	(ConflictPolicy)(0),           // 0: quorus.v1.ConflictPolicy
 	(ReusePolicy)(0),              // 1: quorus.v1.ReusePolicy
@@ -3055,100 +3078,102 @@ var file_quorus_v1_run_proto_goTypes = []any{
 	nil,                           // 29: quorus.v1.StartRunRequest.LabelsEntry
 	nil,                           // 30: quorus.v1.ListRunsRequest.LabelsEntry
 	nil,                           // 31: quorus.v1.HistoryEvent.UsageEntry
-	(*Payload)(nil),               // 32: quorus.v1.Payload
-	(*Principal)(nil),             // 33: quorus.v1.Principal
-	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 35: google.protobuf.Duration
-	(*Run)(nil),                   // 36: quorus.v1.Run
-	(RunStatus)(0),                // 37: quorus.v1.RunStatus
-	(*StepState)(nil),             // 38: quorus.v1.StepState
-	(StepStatus)(0),               // 39: quorus.v1.StepStatus
-	(*Failure)(nil),               // 40: quorus.v1.Failure
-	(*RunBudget)(nil),             // 41: quorus.v1.RunBudget
-	(*JournalEntry)(nil),          // 42: quorus.v1.JournalEntry
+	nil,                           // 32: quorus.v1.HistoryEvent.SelectorsEntry
+	(*Payload)(nil),               // 33: quorus.v1.Payload
+	(*Principal)(nil),             // 34: quorus.v1.Principal
+	(*timestamppb.Timestamp)(nil), // 35: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
+	(*Run)(nil),                   // 37: quorus.v1.Run
+	(RunStatus)(0),                // 38: quorus.v1.RunStatus
+	(*StepState)(nil),             // 39: quorus.v1.StepState
+	(StepStatus)(0),               // 40: quorus.v1.StepStatus
+	(*Failure)(nil),               // 41: quorus.v1.Failure
+	(*RunBudget)(nil),             // 42: quorus.v1.RunBudget
+	(*JournalEntry)(nil),          // 43: quorus.v1.JournalEntry
 }
 var file_quorus_v1_run_proto_depIdxs = []int32{
-	32, // 0: quorus.v1.StartRunRequest.input:type_name -> quorus.v1.Payload
+	33, // 0: quorus.v1.StartRunRequest.input:type_name -> quorus.v1.Payload
 	29, // 1: quorus.v1.StartRunRequest.labels:type_name -> quorus.v1.StartRunRequest.LabelsEntry
 	0,  // 2: quorus.v1.StartRunRequest.on_conflict:type_name -> quorus.v1.ConflictPolicy
 	1,  // 3: quorus.v1.StartRunRequest.on_reuse:type_name -> quorus.v1.ReusePolicy
-	33, // 4: quorus.v1.StartRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 5: quorus.v1.StartRunRequest.expected_by:type_name -> google.protobuf.Timestamp
-	35, // 6: quorus.v1.StartRunRequest.wait:type_name -> google.protobuf.Duration
-	36, // 7: quorus.v1.StartRunResponse.run:type_name -> quorus.v1.Run
+	34, // 4: quorus.v1.StartRunRequest.principal:type_name -> quorus.v1.Principal
+	35, // 5: quorus.v1.StartRunRequest.expected_by:type_name -> google.protobuf.Timestamp
+	36, // 6: quorus.v1.StartRunRequest.wait:type_name -> google.protobuf.Duration
+	37, // 7: quorus.v1.StartRunResponse.run:type_name -> quorus.v1.Run
 	24, // 8: quorus.v1.StartRunResponse.warnings:type_name -> quorus.v1.PolicyViolation
 	4,  // 9: quorus.v1.StartDryRunRequest.start:type_name -> quorus.v1.StartRunRequest
-	36, // 10: quorus.v1.StartDryRunResponse.run:type_name -> quorus.v1.Run
+	37, // 10: quorus.v1.StartDryRunResponse.run:type_name -> quorus.v1.Run
 	24, // 11: quorus.v1.StartDryRunResponse.warnings:type_name -> quorus.v1.PolicyViolation
 	2,  // 12: quorus.v1.GetRunRequest.consistency:type_name -> quorus.v1.Consistency
-	35, // 13: quorus.v1.GetRunRequest.max_staleness:type_name -> google.protobuf.Duration
-	36, // 14: quorus.v1.GetRunResponse.run:type_name -> quorus.v1.Run
-	34, // 15: quorus.v1.GetRunResponse.as_of:type_name -> google.protobuf.Timestamp
-	37, // 16: quorus.v1.CheckRunResponse.status:type_name -> quorus.v1.RunStatus
-	35, // 17: quorus.v1.CheckRunResponse.ended_ago:type_name -> google.protobuf.Duration
-	32, // 18: quorus.v1.GetPayloadResponse.payload:type_name -> quorus.v1.Payload
-	37, // 19: quorus.v1.ListRunsRequest.statuses:type_name -> quorus.v1.RunStatus
+	36, // 13: quorus.v1.GetRunRequest.max_staleness:type_name -> google.protobuf.Duration
+	37, // 14: quorus.v1.GetRunResponse.run:type_name -> quorus.v1.Run
+	35, // 15: quorus.v1.GetRunResponse.as_of:type_name -> google.protobuf.Timestamp
+	38, // 16: quorus.v1.CheckRunResponse.status:type_name -> quorus.v1.RunStatus
+	36, // 17: quorus.v1.CheckRunResponse.ended_ago:type_name -> google.protobuf.Duration
+	33, // 18: quorus.v1.GetPayloadResponse.payload:type_name -> quorus.v1.Payload
+	38, // 19: quorus.v1.ListRunsRequest.statuses:type_name -> quorus.v1.RunStatus
 	30, // 20: quorus.v1.ListRunsRequest.labels:type_name -> quorus.v1.ListRunsRequest.LabelsEntry
-	34, // 21: quorus.v1.ListRunsRequest.started_after:type_name -> google.protobuf.Timestamp
-	34, // 22: quorus.v1.ListRunsRequest.started_before:type_name -> google.protobuf.Timestamp
-	35, // 23: quorus.v1.ListRunsRequest.max_staleness:type_name -> google.protobuf.Duration
-	36, // 24: quorus.v1.ListRunsResponse.runs:type_name -> quorus.v1.Run
-	34, // 25: quorus.v1.ListRunsResponse.as_of:type_name -> google.protobuf.Timestamp
+	35, // 21: quorus.v1.ListRunsRequest.started_after:type_name -> google.protobuf.Timestamp
+	35, // 22: quorus.v1.ListRunsRequest.started_before:type_name -> google.protobuf.Timestamp
+	36, // 23: quorus.v1.ListRunsRequest.max_staleness:type_name -> google.protobuf.Duration
+	37, // 24: quorus.v1.ListRunsResponse.runs:type_name -> quorus.v1.Run
+	35, // 25: quorus.v1.ListRunsResponse.as_of:type_name -> google.protobuf.Timestamp
 	16, // 26: quorus.v1.ListRunsResponse.removed:type_name -> quorus.v1.RemovedRuns
-	34, // 27: quorus.v1.RemovedRuns.first_started_at:type_name -> google.protobuf.Timestamp
-	34, // 28: quorus.v1.RemovedRuns.last_started_at:type_name -> google.protobuf.Timestamp
-	35, // 29: quorus.v1.WatchRunRequest.max_staleness:type_name -> google.protobuf.Duration
+	35, // 27: quorus.v1.RemovedRuns.first_started_at:type_name -> google.protobuf.Timestamp
+	35, // 28: quorus.v1.RemovedRuns.last_started_at:type_name -> google.protobuf.Timestamp
+	36, // 29: quorus.v1.WatchRunRequest.max_staleness:type_name -> google.protobuf.Duration
 	23, // 30: quorus.v1.WatchRunResponse.events:type_name -> quorus.v1.HistoryEvent
-	36, // 31: quorus.v1.WatchRunResponse.run:type_name -> quorus.v1.Run
-	34, // 32: quorus.v1.WatchRunResponse.as_of:type_name -> google.protobuf.Timestamp
-	35, // 33: quorus.v1.GetRunHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
+	37, // 31: quorus.v1.WatchRunResponse.run:type_name -> quorus.v1.Run
+	35, // 32: quorus.v1.WatchRunResponse.as_of:type_name -> google.protobuf.Timestamp
+	36, // 33: quorus.v1.GetRunHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
 	23, // 34: quorus.v1.GetRunHistoryResponse.events:type_name -> quorus.v1.HistoryEvent
-	34, // 35: quorus.v1.GetRunHistoryResponse.as_of:type_name -> google.protobuf.Timestamp
-	38, // 36: quorus.v1.ListItemsResponse.items:type_name -> quorus.v1.StepState
-	34, // 37: quorus.v1.HistoryEvent.time:type_name -> google.protobuf.Timestamp
+	35, // 35: quorus.v1.GetRunHistoryResponse.as_of:type_name -> google.protobuf.Timestamp
+	39, // 36: quorus.v1.ListItemsResponse.items:type_name -> quorus.v1.StepState
+	35, // 37: quorus.v1.HistoryEvent.time:type_name -> google.protobuf.Timestamp
 	3,  // 38: quorus.v1.HistoryEvent.type:type_name -> quorus.v1.EventType
-	39, // 39: quorus.v1.HistoryEvent.step_status:type_name -> quorus.v1.StepStatus
-	37, // 40: quorus.v1.HistoryEvent.run_status:type_name -> quorus.v1.RunStatus
-	40, // 41: quorus.v1.HistoryEvent.failure:type_name -> quorus.v1.Failure
-	32, // 42: quorus.v1.HistoryEvent.payload:type_name -> quorus.v1.Payload
-	34, // 43: quorus.v1.HistoryEvent.due_at:type_name -> google.protobuf.Timestamp
-	33, // 44: quorus.v1.HistoryEvent.principal:type_name -> quorus.v1.Principal
+	40, // 39: quorus.v1.HistoryEvent.step_status:type_name -> quorus.v1.StepStatus
+	38, // 40: quorus.v1.HistoryEvent.run_status:type_name -> quorus.v1.RunStatus
+	41, // 41: quorus.v1.HistoryEvent.failure:type_name -> quorus.v1.Failure
+	33, // 42: quorus.v1.HistoryEvent.payload:type_name -> quorus.v1.Payload
+	35, // 43: quorus.v1.HistoryEvent.due_at:type_name -> google.protobuf.Timestamp
+	34, // 44: quorus.v1.HistoryEvent.principal:type_name -> quorus.v1.Principal
 	31, // 45: quorus.v1.HistoryEvent.usage:type_name -> quorus.v1.HistoryEvent.UsageEntry
-	41, // 46: quorus.v1.HistoryEvent.budget:type_name -> quorus.v1.RunBudget
+	42, // 46: quorus.v1.HistoryEvent.budget:type_name -> quorus.v1.RunBudget
 	24, // 47: quorus.v1.HistoryEvent.violation:type_name -> quorus.v1.PolicyViolation
-	42, // 48: quorus.v1.HistoryEvent.journal:type_name -> quorus.v1.JournalEntry
-	33, // 49: quorus.v1.PolicyViolation.by:type_name -> quorus.v1.Principal
-	33, // 50: quorus.v1.CancelRunRequest.principal:type_name -> quorus.v1.Principal
-	36, // 51: quorus.v1.CancelRunResponse.run:type_name -> quorus.v1.Run
-	33, // 52: quorus.v1.TerminateRunRequest.principal:type_name -> quorus.v1.Principal
-	36, // 53: quorus.v1.TerminateRunResponse.run:type_name -> quorus.v1.Run
-	4,  // 54: quorus.v1.RunService.StartRun:input_type -> quorus.v1.StartRunRequest
-	6,  // 55: quorus.v1.RunService.StartDryRun:input_type -> quorus.v1.StartDryRunRequest
-	8,  // 56: quorus.v1.RunService.GetRun:input_type -> quorus.v1.GetRunRequest
-	12, // 57: quorus.v1.RunService.GetPayload:input_type -> quorus.v1.GetPayloadRequest
-	10, // 58: quorus.v1.RunService.CheckRun:input_type -> quorus.v1.CheckRunRequest
-	14, // 59: quorus.v1.RunService.ListRuns:input_type -> quorus.v1.ListRunsRequest
-	17, // 60: quorus.v1.RunService.WatchRun:input_type -> quorus.v1.WatchRunRequest
-	19, // 61: quorus.v1.RunService.GetRunHistory:input_type -> quorus.v1.GetRunHistoryRequest
-	21, // 62: quorus.v1.RunService.ListItems:input_type -> quorus.v1.ListItemsRequest
-	25, // 63: quorus.v1.RunService.CancelRun:input_type -> quorus.v1.CancelRunRequest
-	27, // 64: quorus.v1.RunService.TerminateRun:input_type -> quorus.v1.TerminateRunRequest
-	5,  // 65: quorus.v1.RunService.StartRun:output_type -> quorus.v1.StartRunResponse
-	7,  // 66: quorus.v1.RunService.StartDryRun:output_type -> quorus.v1.StartDryRunResponse
-	9,  // 67: quorus.v1.RunService.GetRun:output_type -> quorus.v1.GetRunResponse
-	13, // 68: quorus.v1.RunService.GetPayload:output_type -> quorus.v1.GetPayloadResponse
-	11, // 69: quorus.v1.RunService.CheckRun:output_type -> quorus.v1.CheckRunResponse
-	15, // 70: quorus.v1.RunService.ListRuns:output_type -> quorus.v1.ListRunsResponse
-	18, // 71: quorus.v1.RunService.WatchRun:output_type -> quorus.v1.WatchRunResponse
-	20, // 72: quorus.v1.RunService.GetRunHistory:output_type -> quorus.v1.GetRunHistoryResponse
-	22, // 73: quorus.v1.RunService.ListItems:output_type -> quorus.v1.ListItemsResponse
-	26, // 74: quorus.v1.RunService.CancelRun:output_type -> quorus.v1.CancelRunResponse
-	28, // 75: quorus.v1.RunService.TerminateRun:output_type -> quorus.v1.TerminateRunResponse
-	65, // [65:76] is the sub-list for method output_type
-	54, // [54:65] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	43, // 48: quorus.v1.HistoryEvent.journal:type_name -> quorus.v1.JournalEntry
+	32, // 49: quorus.v1.HistoryEvent.selectors:type_name -> quorus.v1.HistoryEvent.SelectorsEntry
+	34, // 50: quorus.v1.PolicyViolation.by:type_name -> quorus.v1.Principal
+	34, // 51: quorus.v1.CancelRunRequest.principal:type_name -> quorus.v1.Principal
+	37, // 52: quorus.v1.CancelRunResponse.run:type_name -> quorus.v1.Run
+	34, // 53: quorus.v1.TerminateRunRequest.principal:type_name -> quorus.v1.Principal
+	37, // 54: quorus.v1.TerminateRunResponse.run:type_name -> quorus.v1.Run
+	4,  // 55: quorus.v1.RunService.StartRun:input_type -> quorus.v1.StartRunRequest
+	6,  // 56: quorus.v1.RunService.StartDryRun:input_type -> quorus.v1.StartDryRunRequest
+	8,  // 57: quorus.v1.RunService.GetRun:input_type -> quorus.v1.GetRunRequest
+	12, // 58: quorus.v1.RunService.GetPayload:input_type -> quorus.v1.GetPayloadRequest
+	10, // 59: quorus.v1.RunService.CheckRun:input_type -> quorus.v1.CheckRunRequest
+	14, // 60: quorus.v1.RunService.ListRuns:input_type -> quorus.v1.ListRunsRequest
+	17, // 61: quorus.v1.RunService.WatchRun:input_type -> quorus.v1.WatchRunRequest
+	19, // 62: quorus.v1.RunService.GetRunHistory:input_type -> quorus.v1.GetRunHistoryRequest
+	21, // 63: quorus.v1.RunService.ListItems:input_type -> quorus.v1.ListItemsRequest
+	25, // 64: quorus.v1.RunService.CancelRun:input_type -> quorus.v1.CancelRunRequest
+	27, // 65: quorus.v1.RunService.TerminateRun:input_type -> quorus.v1.TerminateRunRequest
+	5,  // 66: quorus.v1.RunService.StartRun:output_type -> quorus.v1.StartRunResponse
+	7,  // 67: quorus.v1.RunService.StartDryRun:output_type -> quorus.v1.StartDryRunResponse
+	9,  // 68: quorus.v1.RunService.GetRun:output_type -> quorus.v1.GetRunResponse
+	13, // 69: quorus.v1.RunService.GetPayload:output_type -> quorus.v1.GetPayloadResponse
+	11, // 70: quorus.v1.RunService.CheckRun:output_type -> quorus.v1.CheckRunResponse
+	15, // 71: quorus.v1.RunService.ListRuns:output_type -> quorus.v1.ListRunsResponse
+	18, // 72: quorus.v1.RunService.WatchRun:output_type -> quorus.v1.WatchRunResponse
+	20, // 73: quorus.v1.RunService.GetRunHistory:output_type -> quorus.v1.GetRunHistoryResponse
+	22, // 74: quorus.v1.RunService.ListItems:output_type -> quorus.v1.ListItemsResponse
+	26, // 75: quorus.v1.RunService.CancelRun:output_type -> quorus.v1.CancelRunResponse
+	28, // 76: quorus.v1.RunService.TerminateRun:output_type -> quorus.v1.TerminateRunResponse
+	66, // [66:77] is the sub-list for method output_type
+	55, // [55:66] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_run_proto_init() }
@@ -3164,7 +3189,7 @@ func file_quorus_v1_run_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_run_proto_rawDesc), len(file_quorus_v1_run_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

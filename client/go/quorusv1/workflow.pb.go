@@ -2420,11 +2420,11 @@ type TaskStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the function that the worker registered, for example "db.migrate". `quorus worker exec` serves the type "exec".
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	// The queue in which the task waits. Default: "default". Not together with `pools`.
+	// The queue in which the task waits. It may have `${...}`. Default: "default". Not together with `pools`.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// From 1 (first) to 5 (last). Default: 3.
 	Priority int32 `protobuf:"varint,3,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Labels that a worker must have.
+	// Labels that a worker must have. The values may have `${...}`.
 	Selectors map[string]string `protobuf:"bytes,4,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Queues that are tried one after another. Each attempt gets the last checkpoint of the previous one.
 	Pools []*Pool `protobuf:"bytes,5,rep,name=pools,proto3" json:"pools,omitempty"`
@@ -2536,7 +2536,7 @@ func (x *TaskStep) GetCancelGrace() *durationpb.Duration {
 // Pool is one of the queues that a task is tried in.
 type Pool struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The queue. Required.
+	// The queue. It may have `${...}`. Required.
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// How many times workers of this pool may be lost, or give the task back. After that, the task moves to the next pool. In the last pool, the step fails. Default: 10.
 	MaxPreemptions uint32 `protobuf:"varint,2,opt,name=max_preemptions,json=maxPreemptions,proto3" json:"max_preemptions,omitempty"`
@@ -2740,7 +2740,9 @@ type HttpStep struct {
 	// True if the output also has the headers of the answer that carry credentials, such as `set-cookie`. Everybody who may read the run sees them. Since format 4.
 	KeepCredentials bool `protobuf:"varint,12,opt,name=keep_credentials,json=keepCredentials,proto3" json:"keep_credentials,omitempty"`
 	// How the request proves who sends it. Since format 5.
-	Auth          *HttpAuth `protobuf:"bytes,13,opt,name=auth,proto3" json:"auth,omitempty"`
+	Auth *HttpAuth `protobuf:"bytes,13,opt,name=auth,proto3" json:"auth,omitempty"`
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Since format 6.
+	Selectors     map[string]string `protobuf:"bytes,14,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2862,6 +2864,13 @@ func (x *HttpStep) GetKeepCredentials() bool {
 func (x *HttpStep) GetAuth() *HttpAuth {
 	if x != nil {
 		return x.Auth
+	}
+	return nil
+}
+
+func (x *HttpStep) GetSelectors() map[string]string {
+	if x != nil {
+		return x.Selectors
 	}
 	return nil
 }
@@ -3347,7 +3356,9 @@ type GateStep struct {
 	// How long the condition must hold without a break. Default: a single query is enough.
 	HoldFor *durationpb.Duration `protobuf:"bytes,7,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
 	// What to do if a query returns no data. Default: wait.
-	NoData        NoData `protobuf:"varint,8,opt,name=no_data,json=noData,proto3,enum=quorus.v1.NoData" json:"no_data,omitempty"`
+	NoData NoData `protobuf:"varint,8,opt,name=no_data,json=noData,proto3,enum=quorus.v1.NoData" json:"no_data,omitempty"`
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Since format 6.
+	Selectors     map[string]string `protobuf:"bytes,9,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3447,6 +3458,13 @@ func (x *GateStep) GetNoData() NoData {
 		return x.NoData
 	}
 	return NoData_NO_DATA_UNSPECIFIED
+}
+
+func (x *GateStep) GetSelectors() map[string]string {
+	if x != nil {
+		return x.Selectors
+	}
+	return nil
 }
 
 type isGateStep_Query interface {
@@ -4162,7 +4180,9 @@ type EmitStep struct {
 	// The web servers that get the event.
 	Sinks []*EmitSink `protobuf:"bytes,5,rep,name=sinks,proto3" json:"sinks,omitempty"`
 	// The run that gets the event's data as a signal.
-	Signal        *SignalTarget `protobuf:"bytes,6,opt,name=signal,proto3" json:"signal,omitempty"`
+	Signal *SignalTarget `protobuf:"bytes,6,opt,name=signal,proto3" json:"signal,omitempty"`
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Since format 6.
+	Selectors     map[string]string `protobuf:"bytes,7,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4235,6 +4255,13 @@ func (x *EmitStep) GetSinks() []*EmitSink {
 func (x *EmitStep) GetSignal() *SignalTarget {
 	if x != nil {
 		return x.Signal
+	}
+	return nil
+}
+
+func (x *EmitStep) GetSelectors() map[string]string {
+	if x != nil {
+		return x.Selectors
 	}
 	return nil
 }
@@ -6290,7 +6317,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x03for\x18\x01 \x01(\v2\x19.google.protobuf.DurationH\x00R\x03for\x12'\n" +
 	"\x0efor_expression\x18\x02 \x01(\tH\x00R\rforExpression\x12\x16\n" +
 	"\x05until\x18\x03 \x01(\tH\x00R\x05untilB\x06\n" +
-	"\x04when\"\xb8\x04\n" +
+	"\x04when\"\xb8\x05\n" +
 	"\bHttpStep\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12:\n" +
@@ -6305,8 +6332,12 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	" \x01(\v2\x13.quorus.v1.TemplateR\x04form\x12'\n" +
 	"\x0fanswer_encoding\x18\v \x01(\tR\x0eanswerEncoding\x12)\n" +
 	"\x10keep_credentials\x18\f \x01(\bR\x0fkeepCredentials\x12'\n" +
-	"\x04auth\x18\r \x01(\v2\x13.quorus.v1.HttpAuthR\x04auth\x1a:\n" +
+	"\x04auth\x18\r \x01(\v2\x13.quorus.v1.HttpAuthR\x04auth\x12@\n" +
+	"\tselectors\x18\x0e \x03(\v2\".quorus.v1.HttpStep.SelectorsEntryR\tselectors\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
+	"\x0eSelectorsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +
 	"\bHttpAuth\x12,\n" +
@@ -6345,7 +6376,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\fApprovalStep\x12\x1c\n" +
 	"\tapprovers\x18\x01 \x03(\tR\tapprovers\x12\x1a\n" +
 	"\brequired\x18\x02 \x01(\rR\brequired\x12'\n" +
-	"\x0fexclude_starter\x18\x03 \x01(\bR\x0eexcludeStarter\"\xdd\x03\n" +
+	"\x0fexclude_starter\x18\x03 \x01(\bR\x0eexcludeStarter\"\xdd\x04\n" +
 	"\bGateStep\x12<\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\v2\x1a.quorus.v1.PrometheusQueryH\x00R\n" +
@@ -6356,10 +6387,14 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\afail_if\x18\x05 \x01(\tR\x06failIf\x125\n" +
 	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x124\n" +
 	"\bhold_for\x18\a \x01(\v2\x19.google.protobuf.DurationR\aholdFor\x12*\n" +
-	"\ano_data\x18\b \x01(\x0e2\x11.quorus.v1.NoDataR\x06noData\x1aR\n" +
+	"\ano_data\x18\b \x01(\x0e2\x11.quorus.v1.NoDataR\x06noData\x12@\n" +
+	"\tselectors\x18\t \x03(\v2\".quorus.v1.GateStep.SelectorsEntryR\tselectors\x1aR\n" +
 	"\fQueriesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.quorus.v1.MetricQueryR\x05value:\x028\x01B\a\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.quorus.v1.MetricQueryR\x05value:\x028\x01\x1a<\n" +
+	"\x0eSelectorsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\a\n" +
 	"\x05query\"\x81\x01\n" +
 	"\vMetricQuery\x12<\n" +
 	"\n" +
@@ -6420,14 +6455,18 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x10compensate_child\x18\x03 \x01(\bR\x0fcompensateChild\x12@\n" +
 	"\x0fon_parent_close\x18\x04 \x01(\x0e2\x18.quorus.v1.OnParentCloseR\ronParentClose\x12+\n" +
 	"\x06output\x18\x05 \x01(\v2\x13.quorus.v1.TemplateR\x06output\x12\x1b\n" +
-	"\tmax_depth\x18\x06 \x01(\rR\bmaxDepth\"\xd5\x01\n" +
+	"\tmax_depth\x18\x06 \x01(\rR\bmaxDepth\"\xd5\x02\n" +
 	"\bEmitStep\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12'\n" +
 	"\x04data\x18\x04 \x01(\v2\x13.quorus.v1.TemplateR\x04data\x12)\n" +
 	"\x05sinks\x18\x05 \x03(\v2\x13.quorus.v1.EmitSinkR\x05sinks\x12/\n" +
-	"\x06signal\x18\x06 \x01(\v2\x17.quorus.v1.SignalTargetR\x06signal\"\xbb\x01\n" +
+	"\x06signal\x18\x06 \x01(\v2\x17.quorus.v1.SignalTargetR\x06signal\x12@\n" +
+	"\tselectors\x18\a \x03(\v2\".quorus.v1.EmitStep.SelectorsEntryR\tselectors\x1a<\n" +
+	"\x0eSelectorsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbb\x01\n" +
 	"\bEmitSink\x12\x12\n" +
 	"\x04http\x18\x01 \x01(\tR\x04http\x12:\n" +
 	"\aheaders\x18\x02 \x03(\v2 .quorus.v1.EmitSink.HeadersEntryR\aheaders\x12#\n" +
@@ -6638,7 +6677,7 @@ func file_quorus_v1_workflow_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_workflow_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_quorus_v1_workflow_proto_goTypes = []any{
 	(OnStepFailure)(0),                   // 0: quorus.v1.OnStepFailure
 	(OnFailure)(0),                       // 1: quorus.v1.OnFailure
@@ -6722,32 +6761,35 @@ var file_quorus_v1_workflow_proto_goTypes = []any{
 	nil,                                  // 79: quorus.v1.Compensation.LabelsEntry
 	nil,                                  // 80: quorus.v1.TaskStep.SelectorsEntry
 	nil,                                  // 81: quorus.v1.HttpStep.HeadersEntry
-	nil,                                  // 82: quorus.v1.ClientCredentials.ParametersEntry
-	nil,                                  // 83: quorus.v1.GateStep.QueriesEntry
-	nil,                                  // 84: quorus.v1.PrometheusQuery.HeadersEntry
-	nil,                                  // 85: quorus.v1.HttpQuery.HeadersEntry
-	nil,                                  // 86: quorus.v1.EmitSink.HeadersEntry
-	(*durationpb.Duration)(nil),          // 87: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),        // 88: google.protobuf.Timestamp
-	(*Principal)(nil),                    // 89: quorus.v1.Principal
-	(*Switched)(nil),                     // 90: quorus.v1.Switched
-	(*Payload)(nil),                      // 91: quorus.v1.Payload
+	nil,                                  // 82: quorus.v1.HttpStep.SelectorsEntry
+	nil,                                  // 83: quorus.v1.ClientCredentials.ParametersEntry
+	nil,                                  // 84: quorus.v1.GateStep.QueriesEntry
+	nil,                                  // 85: quorus.v1.GateStep.SelectorsEntry
+	nil,                                  // 86: quorus.v1.PrometheusQuery.HeadersEntry
+	nil,                                  // 87: quorus.v1.HttpQuery.HeadersEntry
+	nil,                                  // 88: quorus.v1.EmitStep.SelectorsEntry
+	nil,                                  // 89: quorus.v1.EmitSink.HeadersEntry
+	(*durationpb.Duration)(nil),          // 90: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 91: google.protobuf.Timestamp
+	(*Principal)(nil),                    // 92: quorus.v1.Principal
+	(*Switched)(nil),                     // 93: quorus.v1.Switched
+	(*Payload)(nil),                      // 94: quorus.v1.Payload
 }
 var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	13,  // 0: quorus.v1.Workflow.metadata:type_name -> quorus.v1.Metadata
 	14,  // 1: quorus.v1.Workflow.spec:type_name -> quorus.v1.WorkflowSpec
 	71,  // 2: quorus.v1.Metadata.labels:type_name -> quorus.v1.Metadata.LabelsEntry
-	87,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
+	90,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
 	22,  // 4: quorus.v1.WorkflowSpec.steps:type_name -> quorus.v1.Step
 	20,  // 5: quorus.v1.WorkflowSpec.output:type_name -> quorus.v1.Template
 	21,  // 6: quorus.v1.WorkflowSpec.input_schema:type_name -> quorus.v1.JsonValue
-	87,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
+	90,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
 	1,   // 8: quorus.v1.WorkflowSpec.on_failure:type_name -> quorus.v1.OnFailure
 	18,  // 9: quorus.v1.WorkflowSpec.concurrency:type_name -> quorus.v1.Concurrency
 	22,  // 10: quorus.v1.WorkflowSpec.finally:type_name -> quorus.v1.Step
 	22,  // 11: quorus.v1.WorkflowSpec.on_attention:type_name -> quorus.v1.Step
 	72,  // 12: quorus.v1.WorkflowSpec.signals:type_name -> quorus.v1.WorkflowSpec.SignalsEntry
-	87,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
+	90,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
 	19,  // 14: quorus.v1.WorkflowSpec.budget:type_name -> quorus.v1.Budget
 	17,  // 15: quorus.v1.WorkflowSpec.expect:type_name -> quorus.v1.Expect
 	73,  // 16: quorus.v1.WorkflowSpec.constants:type_name -> quorus.v1.WorkflowSpec.ConstantsEntry
@@ -6759,26 +6801,26 @@ var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	22,  // 22: quorus.v1.TemplateSpec.steps:type_name -> quorus.v1.Step
 	20,  // 23: quorus.v1.TemplateSpec.output:type_name -> quorus.v1.Template
 	50,  // 24: quorus.v1.StepDefaults.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 25: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
-	87,  // 26: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
-	87,  // 27: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
-	87,  // 28: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
+	90,  // 25: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
+	90,  // 26: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
+	90,  // 27: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
+	90,  // 28: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
 	27,  // 29: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
 	20,  // 30: quorus.v1.StepDefaults.exec:type_name -> quorus.v1.Template
 	76,  // 31: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
 	6,   // 32: quorus.v1.StepDefaults.on_crash:type_name -> quorus.v1.OnCrash
-	87,  // 33: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
+	90,  // 33: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
 	2,   // 34: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
-	87,  // 35: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
+	90,  // 35: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
 	3,   // 36: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
 	11,  // 37: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
 	24,  // 38: quorus.v1.Step.needs:type_name -> quorus.v1.Need
 	20,  // 39: quorus.v1.Step.with:type_name -> quorus.v1.Template
 	50,  // 40: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 41: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
-	87,  // 42: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	87,  // 43: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
-	87,  // 44: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
+	90,  // 41: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
+	90,  // 42: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	90,  // 43: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
+	90,  // 44: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
 	77,  // 45: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
 	5,   // 46: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
 	25,  // 47: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
@@ -6803,10 +6845,10 @@ var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	4,   // 66: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
 	20,  // 67: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
 	50,  // 68: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 69: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
-	87,  // 70: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
-	87,  // 71: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
-	87,  // 72: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
+	90,  // 69: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
+	90,  // 70: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
+	90,  // 71: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
+	90,  // 72: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
 	79,  // 73: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
 	27,  // 74: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
 	30,  // 75: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
@@ -6815,104 +6857,107 @@ var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	80,  // 78: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
 	28,  // 79: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
 	6,   // 80: quorus.v1.TaskStep.on_crash:type_name -> quorus.v1.OnCrash
-	87,  // 81: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
-	87,  // 82: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
-	87,  // 83: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
-	87,  // 84: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
+	90,  // 81: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
+	90,  // 82: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
+	90,  // 83: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
+	90,  // 84: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
 	81,  // 85: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
 	20,  // 86: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
 	6,   // 87: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
 	20,  // 88: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
 	20,  // 89: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
 	31,  // 90: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
-	32,  // 91: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
-	33,  // 92: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
-	34,  // 93: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
-	82,  // 94: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
-	39,  // 95: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 96: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
-	83,  // 97: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
-	87,  // 98: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
-	87,  // 99: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
-	7,   // 100: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
-	39,  // 101: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 102: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
-	84,  // 103: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
-	85,  // 104: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
-	22,  // 105: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
-	20,  // 106: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
-	42,  // 107: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
-	37,  // 108: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
-	87,  // 109: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
-	20,  // 110: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
-	22,  // 111: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
-	87,  // 112: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
-	8,   // 113: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
-	20,  // 114: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
-	22,  // 115: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
-	87,  // 116: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
-	20,  // 117: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
-	20,  // 118: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
-	20,  // 119: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
-	9,   // 120: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
-	20,  // 121: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
-	20,  // 122: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
-	47,  // 123: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
-	48,  // 124: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
-	86,  // 125: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
-	20,  // 126: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
-	87,  // 127: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
-	87,  // 128: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
-	10,  // 129: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
-	12,  // 130: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
-	88,  // 131: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
-	89,  // 132: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
-	90,  // 133: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
-	12,  // 134: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 135: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
-	89,  // 136: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	52,  // 137: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	68,  // 138: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	52,  // 139: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	52,  // 140: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
-	89,  // 141: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	68,  // 142: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	89,  // 143: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	89,  // 144: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	12,  // 145: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 146: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
-	91,  // 147: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
-	67,  // 148: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
-	68,  // 149: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
-	50,  // 150: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
-	87,  // 151: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
-	87,  // 152: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
-	52,  // 153: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
-	21,  // 154: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
-	21,  // 155: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
-	15,  // 156: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
-	38,  // 157: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
-	53,  // 158: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
-	55,  // 159: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
-	57,  // 160: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
-	69,  // 161: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
-	59,  // 162: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
-	65,  // 163: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
-	61,  // 164: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
-	63,  // 165: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
-	54,  // 166: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
-	56,  // 167: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
-	58,  // 168: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
-	70,  // 169: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
-	60,  // 170: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
-	66,  // 171: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
-	62,  // 172: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
-	64,  // 173: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
-	166, // [166:174] is the sub-list for method output_type
-	158, // [158:166] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	82,  // 91: quorus.v1.HttpStep.selectors:type_name -> quorus.v1.HttpStep.SelectorsEntry
+	32,  // 92: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
+	33,  // 93: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
+	34,  // 94: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
+	83,  // 95: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
+	39,  // 96: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 97: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
+	84,  // 98: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
+	90,  // 99: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
+	90,  // 100: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
+	7,   // 101: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
+	85,  // 102: quorus.v1.GateStep.selectors:type_name -> quorus.v1.GateStep.SelectorsEntry
+	39,  // 103: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 104: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
+	86,  // 105: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
+	87,  // 106: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
+	22,  // 107: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
+	20,  // 108: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
+	42,  // 109: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
+	37,  // 110: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
+	90,  // 111: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
+	20,  // 112: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
+	22,  // 113: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
+	90,  // 114: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
+	8,   // 115: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
+	20,  // 116: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
+	22,  // 117: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
+	90,  // 118: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
+	20,  // 119: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
+	20,  // 120: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
+	20,  // 121: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
+	9,   // 122: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
+	20,  // 123: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
+	20,  // 124: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
+	47,  // 125: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
+	48,  // 126: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
+	88,  // 127: quorus.v1.EmitStep.selectors:type_name -> quorus.v1.EmitStep.SelectorsEntry
+	89,  // 128: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
+	20,  // 129: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
+	90,  // 130: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
+	90,  // 131: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
+	10,  // 132: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
+	12,  // 133: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
+	91,  // 134: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
+	92,  // 135: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
+	93,  // 136: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
+	12,  // 137: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 138: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
+	92,  // 139: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	52,  // 140: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	68,  // 141: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	52,  // 142: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	52,  // 143: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
+	92,  // 144: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	68,  // 145: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	92,  // 146: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	92,  // 147: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	12,  // 148: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 149: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
+	94,  // 150: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
+	67,  // 151: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
+	68,  // 152: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
+	50,  // 153: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
+	90,  // 154: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
+	90,  // 155: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
+	52,  // 156: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
+	21,  // 157: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
+	21,  // 158: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
+	15,  // 159: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
+	38,  // 160: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
+	53,  // 161: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
+	55,  // 162: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
+	57,  // 163: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
+	69,  // 164: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
+	59,  // 165: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
+	65,  // 166: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
+	61,  // 167: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
+	63,  // 168: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
+	54,  // 169: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
+	56,  // 170: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
+	58,  // 171: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
+	70,  // 172: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
+	60,  // 173: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
+	66,  // 174: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
+	62,  // 175: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
+	64,  // 176: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
+	169, // [169:177] is the sub-list for method output_type
+	161, // [161:169] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_workflow_proto_init() }
@@ -6980,7 +7025,7 @@ func file_quorus_v1_workflow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_workflow_proto_rawDesc), len(file_quorus_v1_workflow_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   75,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -40,3 +40,14 @@ spec:
   on_attention:
     - {id: page, signal: {name: seen}}
   output: checked
+---
+# Its worker is lost with the stop. The next attempt needs the stored queue.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: routed}
+spec:
+  steps:
+    - id: work
+      task: {type: exec, queue: "${'de' + 'fault'}"}
+      with: {command: 'test -n "$LATER" || exec sleep 600; printf routed'}
+  output: "${steps.work.output.stdout}"

@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorus_engine::{
-    Ancestry, ENCRYPTED_MARKER, Payload, Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, REDACTED, Run, RunInfo, StepId,
+    Ancestry, ENCRYPTED_MARKER, Payload, Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, REDACTED, Route, Run, RunInfo, StepId,
     Timestamp,
 };
 use quorus_sdk::{
@@ -121,7 +121,9 @@ impl<'c> Past<'c> {
             let step = StepId::from(event.step.as_str());
             let (input, hides) = self.value(event.payload).await?;
             let place = Place { step: step.planned(), has_hidden_values: hides_input || hides, ..place };
-            findings.judge(&PolicySubject::Step { run: &run, step: &step, input: input.as_ref() }, timestamp(event.time.as_ref()), place);
+            let route = Some(Route { queues: event.queues, selectors: event.selectors }).filter(|route| *route != Route::default());
+            let subject = PolicySubject::Step { run: &run, step: &step, input: input.as_ref(), route: route.as_ref() };
+            findings.judge(&subject, timestamp(event.time.as_ref()), place);
         }
         for _ in &history.denied {
             findings.skip("a policy has denied the step, so the history does not have its input", id);

@@ -4,13 +4,15 @@
 //! behind, however this process ends. The children are in process groups of their own, so Ctrl-C does not reach them.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
     fs::File,
     io::{self, Read as _, Seek as _},
-    path::Path,
+    path::{Path, PathBuf},
     process::Stdio,
 };
 
+use quorus_sdk::{Client, v1};
 use quorus_secrets::is_secret_variable;
 use serde_json::Value;
 use tokio::{
@@ -35,6 +37,10 @@ pub(super) struct Local {
     pub(super) console: String,
     /// The node, and then the workers.
     children: Vec<Child>,
+    /// The queues of the workers, by their kind and labels.
+    served: BTreeMap<(&'static str, BTreeMap<String, String>), BTreeSet<String>>,
+    /// The folder with the files of the steps.
+    storage: PathBuf,
     /// What the children write. The file has no name, so it is gone when they are.
     log: File,
 }
@@ -43,7 +49,14 @@ impl Local {
     /// Starts the node, waits until it is ready, and starts the workers.
     pub(super) async fn start(args: &Args, setup: &Setup) -> Result<Self, Failure> {
         let log = tempfile::tempfile().map_err(|error| Failure::error(format!("can't make a temporary file: {error}")))?;
-        let mut local = Self { endpoint: String::new(), console: String::new(), children: Vec::new(), log };
+        let mut local = Self {
+            endpoint: String::new(),
+            console: String::new(),
+            children: Vec::new(),
+            served: BTreeMap::new(),
+            storage: PathBuf::new(),
+            log,
+        };
         let mut node = local.command(&programs::beside(NODE), args)?;
         node.args(["dev", "--attached", "--port", &args.port.to_string(), "--http-port", &args.http_port.to_string()]);
         node.args(["--", "--shards", "1", "--log-level", "warn"]);
@@ -63,34 +76,65 @@ impl Local {
         (local.endpoint, local.console) = (format!("http://{grpc}"), format!("http://{http}/"));
         let data = card["nodes"][0]["data"].as_str().ok_or_else(|| Failure::error("the node does not name its folder"))?;
         // The node removes its temporary folder, and with it the files of the steps.
-        let storage = Path::new(data).with_file_name("files");
-        std::fs::create_dir(&storage).map_err(|error| Failure::error(format!("can't make {}: {error}", storage.display())))?;
-        let of_kinds = [("exec", &setup.workers), ("container", &setup.container_workers)];
-        for (number, (kind, (labels, queues))) in
-            (1..).zip(of_kinds.into_iter().flat_map(|(kind, workers)| workers.iter().map(move |worker| (kind, worker))))
-        {
-            let mut worker = local.command(&std::env::current_exe()?, args)?;
-            worker.args([
-                "worker",
-                kind,
-                "--attached",
-                &format!("--name=local-{number}"),
-                &format!("--concurrency={}", setup.slots.max(args.concurrency.into())),
-            ]);
-            if kind == "container" {
-                worker.args(["--allow-image=*", "--run-volumes", "--state"]).arg(storage.with_file_name(format!("worker-{number}")));
-                for (flag, path) in [("--engine", &args.engine), ("--profiles", &args.profiles)] {
-                    worker.args(path.iter().flat_map(|path| [OsStr::new(flag), path.as_os_str()]));
-                }
+        local.storage = Path::new(data).with_file_name("files");
+        let storage = &local.storage;
+        std::fs::create_dir(storage).map_err(|error| Failure::error(format!("can't make {}: {error}", storage.display())))?;
+        for (kind, workers) in [("exec", &setup.workers), ("container", &setup.container_workers)] {
+            for (labels, queues) in workers {
+                local.start_worker(args, setup, kind, labels, queues)?;
             }
-            worker.args(queues.iter().map(|queue| format!("--queue={queue}")));
-            worker.args(labels.iter().map(|(name, value)| format!("--label={name}={value}")));
-            // Commands inherit these. So one that calls `quorus` reaches this node, and no context is read.
-            worker.env("QUORUS_ENDPOINTS", &local.endpoint).env("QUORUS_NAMESPACE", &setup.workflow.namespace);
-            worker.env(files::VARIABLE, &storage);
-            local.children.push(worker.spawn().map_err(|error| Failure::error(format!("can't start a worker: {error}")))?);
         }
         Ok(local)
+    }
+
+    /// Starts a worker, unless others of its kind and with its labels serve these queues.
+    fn start_worker(
+        &mut self,
+        args: &Args,
+        setup: &Setup,
+        kind: &'static str,
+        labels: &BTreeMap<String, String>,
+        queues: &BTreeSet<String>,
+    ) -> Result<(), Failure> {
+        let served = self.served.entry((kind, labels.clone())).or_default();
+        if served.is_superset(queues) {
+            return Ok(());
+        }
+        served.extend(queues.iter().cloned());
+        let number = self.children.len();
+        let mut worker = self.command(&std::env::current_exe()?, args)?;
+        let concurrency = setup.slots.max(args.concurrency.into());
+        worker.args(["worker", kind, "--attached", &format!("--name=local-{number}"), &format!("--concurrency={concurrency}")]);
+        if kind == "container" {
+            worker.args(["--allow-image=*", "--run-volumes", "--state"]).arg(self.storage.with_file_name(format!("worker-{number}")));
+            for (flag, path) in [("--engine", &args.engine), ("--profiles", &args.profiles)] {
+                worker.args(path.iter().flat_map(|path| [OsStr::new(flag), path.as_os_str()]));
+            }
+        }
+        worker.args(queues.iter().map(|queue| format!("--queue={queue}")));
+        worker.args(labels.iter().map(|(name, value)| format!("--label={name}={value}")));
+        // Commands inherit these. So one that calls `quorus` reaches this node, and no context is read.
+        worker.env("QUORUS_ENDPOINTS", &self.endpoint).env("QUORUS_NAMESPACE", &setup.workflow.namespace);
+        worker.env(files::VARIABLE, &self.storage);
+        self.children.push(worker.spawn().map_err(|error| Failure::error(format!("can't start a worker: {error}")))?);
+        Ok(())
+    }
+
+    /// Starts workers for the tasks with computed queues or selectors that wait for one.
+    async fn start_on_demand(&mut self, args: &Args, setup: &Setup, client: &Client) -> Result<(), Failure> {
+        if setup.on_demand.is_empty() {
+            return Ok(());
+        }
+        let queues = client.list_queues(v1::ListQueuesRequest::default()).await?.queues;
+        for status in queues.into_iter().filter(|status| status.without_worker > 0 && status.queue != quorus_engine::BUILTIN_QUEUE) {
+            let has_plain = status.waiting > status.demands.iter().map(|demand| demand.waiting).sum();
+            let queue = BTreeSet::from([status.queue]);
+            for mut labels in status.demands.into_iter().map(|demand| demand.selectors).chain(has_plain.then(BTreeMap::new)) {
+                labels.retain(|name, _| !name.starts_with("quorus."));
+                setup.on_demand.iter().try_for_each(|kind| self.start_worker(args, setup, kind, &labels, &queue))?;
+            }
+        }
+        Ok(())
     }
 
     fn command(&self, program: &Path, args: &Args) -> io::Result<Command> {
@@ -103,14 +147,17 @@ impl Local {
         Ok(command)
     }
 
-    /// Waits until a child ends by itself.
-    pub(super) async fn lost(&mut self) -> Failure {
+    /// Starts further workers when they are needed, until a child ends by itself.
+    pub(super) async fn supervise(&mut self, args: &Args, setup: &Setup, client: &Client) -> Failure {
         // `wait` would close the child's pipe.
         loop {
             match self.children.iter_mut().position(|child| !matches!(child.try_wait(), Ok(None))) {
                 Some(0) => return self.failure("the node has ended"),
                 Some(_) => return self.failure("a worker has ended"),
                 None => tokio::time::sleep(LOOK_EVERY).await,
+            }
+            if let Err(failure) = self.start_on_demand(args, setup, client).await {
+                return failure;
             }
         }
     }

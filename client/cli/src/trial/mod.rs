@@ -163,9 +163,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         keep_files(&run, args.files_to.as_deref(), globals).await?;
         Ok::<_, Failure>((run, report))
     };
+    let client = client::connect_to_wait(globals, None)?;
     let ended = tokio::select! {
         ended = tried => ended,
-        failure = local.lost() => Err(failure),
+        failure = local.supervise(&args, &setup, &client) => Err(failure),
     };
     local.stop().await;
     for name in answers.unsent() {

@@ -25,6 +25,8 @@ pub(super) struct Setup {
     pub(super) workers: Workers,
     /// The same for the workers that run containers.
     pub(super) container_workers: Workers,
+    /// The kinds of workers, `exec` or `container`, whose queues or labels are known only when a task waits.
+    pub(super) on_demand: BTreeSet<&'static str>,
     /// The most slots that a command takes.
     pub(super) slots: u32,
     /// What the person should know before the run begins.
@@ -46,7 +48,7 @@ impl Setup {
         let others = others.iter().map(Resource::name).filter(|other| other.kind.name != quorus_language::TEMPLATE_KIND);
         let mut remarks: Vec<String> = others.map(|other| format!("{} {} is left out of this try", other.kind, other.name)).collect();
         let (mut workers, mut container_workers) = (Workers::new(), Workers::new());
-        let mut slots = 1;
+        let (mut slots, mut on_demand) = (1, BTreeSet::new());
         let (mut waiting, mut reached) = (vec![first], BTreeSet::from([first.name().name]));
         while let Some(Resource::Workflow { loaded, .. }) = waiting.pop() {
             for step in &loaded.plan.steps {
@@ -60,15 +62,24 @@ impl Setup {
                         )));
                     }
                     PlannedKind::Task(task) if [exec::TASK_TYPE, container::TASK_TYPE].contains(&task.task_type.as_str()) => {
-                        let workers = if task.task_type == exec::TASK_TYPE { &mut workers } else { &mut container_workers };
-                        let queues = task.pools.iter().map(|pool| &pool.queue).chain([&task.queue]);
-                        workers.entry(task.selectors.clone()).or_default().extend(queues.cloned());
+                        let is_command = task.task_type == exec::TASK_TYPE;
+                        let (kind, workers) = if is_command { ("exec", &mut workers) } else { ("container", &mut container_workers) };
+                        if task.is_routed() {
+                            on_demand.insert(kind);
+                        } else {
+                            workers.entry(task.selectors.clone()).or_default().extend(task.queues(None).map(str::to_owned));
+                        }
                         slots = task.slots.max(slots);
                     }
                     PlannedKind::Task(task) if task.builtin.is_none() => {
                         let (task_type, queue) = (&task.task_type, &task.queue);
                         remarks
                             .push(warning(format!("waits until you connect a worker for the type `{task_type}` on the queue `{queue}`")));
+                    }
+                    PlannedKind::Task(task) if !task.selectors.is_empty() => {
+                        let labels: Vec<_> = task.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
+                        let labels = labels.join(",");
+                        remarks.push(warning(format!("needs a node with the labels {labels}; give them with `-- --labels NAME=VALUE`")));
                     }
                     PlannedKind::Workflow(child) if reached.insert(child.name.clone()) => {
                         match workflows.iter().find(|workflow| workflow.name().name == child.name) {
@@ -81,7 +92,7 @@ impl Setup {
             }
         }
         let workflow = first.name().in_namespace(globals);
-        Ok(Self { resources, workflow, workers, container_workers, slots, remarks })
+        Ok(Self { resources, workflow, workers, container_workers, on_demand, slots, remarks })
     }
 }
 

@@ -39,6 +39,7 @@ fn started(uid: u128, run_id: &str, mark: Mark) -> Bytes {
     let info = RunInfo { namespace: "default".to_owned(), run_id: run_id.to_owned(), uid: RunUid(uid), ..RunInfo::default() };
     let leased = EventKind::StepLeased {
         step: "s".into(),
+        route: None,
         attempt: 1,
         token: Token(2),
         worker: WorkerId { name: "w".into(), incarnation: "i".into() },

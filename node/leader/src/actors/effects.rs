@@ -436,6 +436,7 @@ mod tests {
         apply(&mut run, EventKind::RunStarted(Box::new(info)));
         let leased = EventKind::StepLeased {
             step: step.clone(),
+            route: None,
             attempt: 1,
             token: Token(2),
             worker: WorkerId { name: "w".into(), incarnation: "i".into() },

@@ -110,8 +110,10 @@ pub(crate) fn waiting<'i>(
 ) -> WaitingTask {
     let task = plan.and_then(|plan| plan.planned(&address.step)).and_then(|step| step.kind.task());
     let selectors = match task {
-        _ if state.journal.is_some() => with_journal(task.map(|task| task.selectors.clone()).unwrap_or_default()).into(),
-        Some(task) if !task.selectors.is_empty() => task.selectors.clone().into(),
+        _ if state.journal.is_some() => {
+            with_journal(task.map(|task| task.selectors(state.route.as_deref()).clone()).unwrap_or_default()).into()
+        }
+        Some(task) if !task.selectors.is_empty() => task.selectors(state.route.as_deref()).clone().into(),
         _ => Selectors::default(),
     };
     let keeps_place = address.step.is_plain() && progress.steps_ended < STEPS_IN_PLACE;

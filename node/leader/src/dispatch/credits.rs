@@ -1,7 +1,7 @@
 //! The credits that one decision has taken. A credit is a free slot of a worker. Credits that the decision
 //! does not spend are returned when this value is dropped.
 
-use quorus_engine::{Credits, PlannedStep, PlannedTask, RunInfo, WorkerId};
+use quorus_engine::{Credits, PlannedStep, PlannedTask, Route, RunInfo, WorkerId};
 
 use super::{Dispatcher, Selectors, SubQueue};
 use crate::mailboxes::{Credit, ReservedCredit};
@@ -39,11 +39,11 @@ impl<'a> CreditDraw<'a> {
 impl Credits for CreditDraw<'_> {
     /// Takes no credit for a task that may count against limits: such a task is queued first, and
     /// waits for its permits.
-    fn take(&mut self, queue: &str, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> Option<WorkerId> {
+    fn take(&mut self, queue: &str, route: Option<&Route>, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> Option<WorkerId> {
         if self.dispatcher.is_limited(step, task, info) {
             return None;
         }
-        let selectors = if task.selectors.is_empty() { Selectors::default() } else { task.selectors.clone().into() };
+        let selectors = if task.selectors.is_empty() { Selectors::default() } else { task.selectors(route).clone().into() };
         let sub_queue = SubQueue { queue: queue.to_owned(), selectors, slots: task.slots, task_type: task.task_type.clone() };
         let credit = self.dispatcher.take(&sub_queue, self.namespace)?;
         let worker = credit.worker.clone();

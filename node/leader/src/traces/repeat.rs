@@ -147,6 +147,7 @@ mod tests {
     fn leased(step: &str, attempt: u32) -> EventKind {
         EventKind::StepLeased {
             step: step.into(),
+            route: None,
             attempt,
             token: Token(u64::from(attempt)),
             worker: WorkerId { name: "w".into(), incarnation: "i".into() },

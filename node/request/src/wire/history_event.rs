@@ -17,13 +17,15 @@ pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
             wire.dry_run = info.dry_run;
             wire.run_status = v1::RunStatus::Running.into();
         }
-        EventKind::StepQueued { step, input, schedule_deadline, .. } => {
+        EventKind::StepQueued { step, input, route, schedule_deadline, .. } => {
+            of_route(&mut wire, route.as_deref());
             of_step(&mut wire, EventType::StepQueued, step);
             wire.payload = input.as_ref().map(payload);
             wire.due_at = schedule_deadline.map(time);
             wire.step_status = v1::StepStatus::Queued.into();
         }
-        EventKind::StepLeased { step, attempt, token, worker, input, attempt_deadline, .. } => {
+        EventKind::StepLeased { step, attempt, token, worker, input, route, attempt_deadline, .. } => {
+            of_route(&mut wire, route.as_deref());
             of_step(&mut wire, EventType::StepLeased, step);
             wire.attempt = *attempt;
             wire.token = token.0;
@@ -280,6 +282,12 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         }
         // This can't happen: the callers have converted all other kinds of events.
         _ => {}
+    }
+}
+
+fn of_route(wire: &mut v1::HistoryEvent, route: Option<&quorus_engine::Route>) {
+    if let Some(route) = route {
+        (wire.queues, wire.selectors) = (route.queues.clone(), route.selectors.clone());
     }
 }
 

@@ -23,6 +23,7 @@ pub fn start_builtin_worker(config: &Config, lease: Duration, context: &Arc<Serv
         gateway: context.gateway.clone(),
         services: Arc::new(services),
         node_id: config.node.id,
+        labels: config.labels.clone(),
         // The incarnation must stay secret. So it is not the boot id, which every probe of a node returns. It is
         // short, because it is stored several times with each step.
         incarnation: Box::new(move || BASE64URL_NOPAD.encode(&clock.unique().to_be_bytes()[..12])),

@@ -498,14 +498,21 @@ pub trait Credits {
     /// Reserves a worker with room for the task of this step in a queue, if one is known. The worker must know the type
     /// and have the labels that the step selects, and the task must not have to wait for a limit. The reservation is
     /// used up when the decision commits.
-    fn take(&mut self, queue: &str, step: &crate::PlannedStep, task: &crate::PlannedTask, info: &RunInfo) -> Option<WorkerId>;
+    fn take(
+        &mut self,
+        queue: &str,
+        route: Option<&crate::Route>,
+        step: &crate::PlannedStep,
+        task: &crate::PlannedTask,
+        info: &RunInfo,
+    ) -> Option<WorkerId>;
 }
 
 /// No worker has room, so every ready step is queued.
 pub struct NoCredits;
 
 impl Credits for NoCredits {
-    fn take(&mut self, _: &str, _: &crate::PlannedStep, _: &crate::PlannedTask, _: &RunInfo) -> Option<WorkerId> {
+    fn take(&mut self, _: &str, _: Option<&crate::Route>, _: &crate::PlannedStep, _: &crate::PlannedTask, _: &RunInfo) -> Option<WorkerId> {
         None
     }
 }

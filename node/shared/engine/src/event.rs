@@ -29,6 +29,8 @@ pub enum EventKind {
         step: StepId,
         /// The evaluated `with`. Set only by the first event of a generation.
         input: Option<Payload>,
+        /// The computed queues and selectors. Set only by the first event of a generation.
+        route: Option<Box<crate::Route>>,
         /// Queue of the task.
         queue: String,
         /// Priority of the task, from 1 to 5.
@@ -49,6 +51,8 @@ pub enum EventKind {
         token: Token,
         /// The worker that got the lease.
         worker: WorkerId,
+        /// The computed queues and selectors. Set only by the first event of a generation.
+        route: Option<Box<crate::Route>>,
         /// The queue that the task came from, or would have waited in.
         queue: String,
         /// Priority of the task, from 1 to 5.

@@ -304,6 +304,8 @@ pub struct StepState {
     pub ended_at: Option<Timestamp>,
     /// Queue of the task. Empty until it is queued or leased.
     pub queue: String,
+    /// The computed queues and selectors, if the task has an expression in any.
+    pub route: Option<Box<crate::Route>>,
     /// Priority of the task, from 1 to 5. 0 until it is queued or leased.
     pub priority: u8,
     /// The evaluated `with`. Dropped when the step ends, unless a compensation may need it. For a

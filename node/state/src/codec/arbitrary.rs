@@ -315,6 +315,11 @@ fn lease() -> impl Strategy<Value = Lease> {
     })
 }
 
+fn route(choice: u8) -> Option<Box<quorus_engine::Route>> {
+    let queues = (0..choice % 3).map(|pool| format!("queue-{pool}")).collect();
+    (choice % 2 == 1).then(|| Box::new(quorus_engine::Route { queues, selectors: [("region".to_owned(), choice.to_string())].into() }))
+}
+
 pub(crate) fn step_state() -> impl Strategy<Value = StepState> {
     let counts = (any::<u32>(), any::<u32>(), any::<u32>(), any::<u32>(), any::<bool>());
     let times = vec(option::of(time()), 7);
@@ -372,6 +377,7 @@ pub(crate) fn step_state() -> impl Strategy<Value = StepState> {
                 pool,
                 pool_preemptions,
                 restores: pool / 2,
+                route: route(priority),
                 usage: usage.map(Box::new),
                 journal: journal.map(Box::new),
             },
@@ -515,6 +521,7 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
             .prop_map(|(step, input, queue, priority, schedule_deadline, step_deadline)| EventKind::StepQueued {
                 step,
                 input,
+                route: route(priority),
                 queue,
                 priority,
                 schedule_deadline,
@@ -531,6 +538,7 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
                     attempt,
                     token: Token(token),
                     worker,
+                    route: route(priority),
                     queue,
                     priority,
                     lease: Millis(lease),

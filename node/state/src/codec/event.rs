@@ -107,6 +107,7 @@ mod tests {
         let payload = |byte: u8, bytes: usize| Some(Payload { data: vec![byte; bytes].into(), encoding: "raw".into() });
         let queued = |input| EventKind::StepQueued {
             step: "b".into(),
+            route: None,
             input,
             queue: "q".into(),
             priority: 3,

@@ -119,6 +119,7 @@ fn events() -> Vec<(&'static str, EventKind)> {
             "step_queued_v1",
             EventKind::StepQueued {
                 step: "build".into(),
+                route: None,
                 input: Some(payload()),
                 queue: "linux".into(),
                 priority: 2,
@@ -130,6 +131,7 @@ fn events() -> Vec<(&'static str, EventKind)> {
             "step_leased_v1",
             EventKind::StepLeased {
                 step: "build".into(),
+                route: None,
                 attempt: 1,
                 token: Token(17),
                 worker: worker(),

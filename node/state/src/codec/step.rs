@@ -56,6 +56,7 @@ fn to_proto(step: StepState, values: StepValues) -> log::StepState {
         started_at_ms: step.started_at.map(|time| time.0),
         ended_at_ms: step.ended_at.map(|time| time.0),
         queue: step.queue,
+        route: step.route.as_deref().map(route_to_proto),
         priority: step.priority.into(),
         input: step.input.map(payload_into_proto),
         lease: step.lease.as_ref().map(lease_to_proto),
@@ -90,6 +91,14 @@ fn to_proto(step: StepState, values: StepValues) -> log::StepState {
     }
 }
 
+pub(super) fn route_to_proto(route: &quorus_engine::Route) -> Box<log::Route> {
+    Box::new(log::Route { queues: route.queues.clone(), selectors: route.selectors.clone() })
+}
+
+pub(super) fn route_from_proto(log::Route { queues, selectors }: log::Route) -> Box<quorus_engine::Route> {
+    Box::new(quorus_engine::Route { queues, selectors })
+}
+
 /// Decodes the state of a step.
 pub fn decode_step(bytes: Bytes) -> Result<(StepState, StepValues), CodecError> {
     let proto: log::StepState = decode("step", bytes)?;
@@ -104,6 +113,7 @@ pub fn decode_step(bytes: Bytes) -> Result<(StepState, StepValues), CodecError> 
         started_at: proto.started_at_ms.map(Timestamp),
         ended_at: proto.ended_at_ms.map(Timestamp),
         queue: proto.queue,
+        route: proto.route.map(|route| route_from_proto(*route)),
         priority: priority_from_proto(proto.priority)?,
         input: proto.input.map(payload_from_proto),
         lease: proto.lease.map(lease_from_proto),

@@ -179,6 +179,47 @@ async fn the_second_region_is_recovered_with_a_hold_and_the_first_does_not_come_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn computed_queues_and_selectors_bind_tasks_and_calls_to_a_region_also_under_a_new_leader() {
+    let mut cluster = Cluster::start_in_regions(&["eu", "us", "ap"], &[("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
+    says(&cluster, "regions switch eu").await.unwrap();
+    let client = cluster.client_of(2);
+    let (_near, near) = worker_in(&cluster, "eu", "near", 4, &open()).await;
+    let workflow = format!(
+        "
+api_version: quorus/v1
+kind: Workflow
+metadata: {{name: bound}}
+spec:
+  steps:
+    - {{id: call, http: {{url: 'http://{}/readyz', allow_private: true, selectors: {{region: '${{input.region}}'}}}}}}
+    - {{id: work, needs: [call], task: {{type: work, queue: '${{input.queue}}', selectors: {{region: '${{input.region}}'}}}}}}",
+        cluster.http_address(3)
+    );
+    let min_revision = apply(&client, &workflow).await;
+    for region in ["us", "mars"] {
+        let input = Some(v1::Payload { data: format!(r#"{{"region": "{region}", "queue": "default"}}"#).into(), encoding: "json".into() });
+        let request = v1::StartRunRequest { workflow: "bound".into(), run_id: region.into(), input, min_revision, ..Default::default() };
+        client.start_run(request).await.unwrap();
+    }
+    let waits_for = async |cluster: &Cluster, run: &str, what: &str| {
+        eventually(what, || async { says(cluster, &format!("runs why {run}")).await.ok().filter(|why| why.contains(what)) }).await;
+    };
+    waits_for(&cluster, "mars", "a node with the labels region=mars").await;
+    waits_for(&cluster, "us", "a worker for queue \"default\" with the labels region=us").await;
+
+    cluster.kill(1);
+    let (_far, _) = worker_in(&cluster, "us", "far", 4, &open()).await;
+    assert_eq!(end(&client, "us").await.status(), RunStatus::Succeeded);
+    let events = client.run_history(v1::GetRunHistoryRequest { run_id: "us".into(), ..Default::default() }).await.unwrap().events;
+    let workers: Vec<_> = events.iter().filter(|event| event.r#type() == v1::EventType::StepLeased).map(|event| &event.worker).collect();
+    assert_eq!(workers, ["node-2/builtin", "far"]);
+    let routes = events.iter().filter(|event| !event.selectors.is_empty());
+    let routes: Vec<_> = routes.map(|event| format!("{:?} {:?}", event.queues, event.selectors)).collect();
+    assert_eq!(routes, [r#"[] {"region": "us"}"#, r#"["default"] {"region": "us"}"#]);
+    assert!(near.attempts().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tasks_stay_in_the_region_of_their_leader_while_it_has_room_and_leave_a_drained_one() {
     let mut cluster = Cluster::start_in_regions(&["eu", "us", "ap"], &[]).await;
     says(&cluster, "regions switch eu").await.unwrap();

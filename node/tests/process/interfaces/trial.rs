@@ -60,6 +60,27 @@ fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
+fn tasks_with_computed_queues_and_selectors_get_workers() {
+    let workflow = "
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: computed}
+spec:
+  steps:
+    - id: all
+      for_each:
+        in: [eu, us]
+        steps:
+          - {id: plain, task: {type: exec, queue: 'q-${item}'}, with: {command: 'touch ${item}'}}
+          - {id: bound, task: {type: exec, selectors: {region: '${item}'}}, with: {command: 'true'}}
+";
+    let folder = tempfile::tempdir().unwrap();
+    let output = quorus_try(folder.path(), workflow).args(["--timeout", "100s"]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(folder.path().join("eu").exists() && folder.path().join("us").exists());
+}
+
+#[test]
 fn a_workflow_is_executed_without_the_users_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let own = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -42,6 +42,8 @@ pub struct Arguments {
     pub services: Arc<Services>,
     /// Id of this node.
     pub node_id: u64,
+    /// The labels of this node, which steps can select.
+    pub labels: BTreeMap<String, String>,
     /// Makes a random id for each start of the worker. Under its old id, leaders would send it tasks again that it has begun.
     pub incarnation: Box<dyn Fn() -> String + Send + Sync>,
     /// How many attempts may run at a time.
@@ -59,12 +61,14 @@ pub fn start(arguments: Arguments, tasks: &Tasks) {
 
 /// Dropping the future stops the attempts, because their handles are dropped with it.
 async fn run(arguments: &Arguments) {
-    let Arguments { gateway, services, node_id, incarnation, concurrency, lease, .. } = arguments;
+    let Arguments { gateway, services, node_id, labels, incarnation, concurrency, lease, .. } = arguments;
     let mut register = v1::RegisterWorker {
         name: format!("node-{node_id}/builtin"),
         incarnation: incarnation(),
         queues: vec![QUEUE.to_owned()],
         capacity: *concurrency,
+        // Reserved labels would change which tasks leaders send.
+        labels: labels.clone().into_iter().filter(|(name, _)| !name.starts_with("quorus.")).collect(),
         ..Default::default()
     };
     let (mut worker, mut reports) = BuiltinWorker::new(services.clone(), *lease, *concurrency);

@@ -238,7 +238,7 @@ fn suspended(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState, wait:
 /// The part of its queue in which a task waits.
 fn sub_queue_of(step: &PlannedStep, state: &StepState) -> SubQueue {
     let (selectors, slots, task_type) = match &step.kind {
-        PlannedKind::Task(task) => (task.selectors.clone(), task.slots, task.task_type.clone()),
+        PlannedKind::Task(task) => (task.selectors(state.route.as_deref()).clone(), task.slots, task.task_type.clone()),
         _ => (BTreeMap::new(), 1, String::new()),
     };
     let selectors = if state.journal.is_some() { with_journal(selectors) } else { selectors };
@@ -303,6 +303,9 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     }
     if fitting.is_empty() {
         let labels: Vec<_> = sub_queue.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        if queue == quorus_engine::BUILTIN_QUEUE {
+            return format!("a node with the labels {}: none that can be reached has them, see `quorus nodes list`", labels.join(", "));
+        }
         return format!("a worker for queue {queue:?} with the labels {}: none of the {of_type} that {fit} has them", labels.join(", "));
     }
     if fitting.iter().all(|worker| flow.drained_workers.contains_key(worker)) {

@@ -60,12 +60,10 @@ impl<'d> Decider<'_, 'd, '_> {
                 Ok(until) => self.push(EventKind::StepWaiting { step: instance.id.clone(), until, step_deadline }),
                 Err(failure) => self.fail_step(instance, failure),
             },
-            PlannedKind::Task(task) => {
-                match self.input(instance, task).and_then(|input| self.judge(instance, input.as_ref()).map(|()| input)) {
-                    Ok(input) => self.schedule(instance, task, GenerationStart { input, step_deadline }),
-                    Err(failure) => self.fail_step(instance, failure),
-                }
-            }
+            PlannedKind::Task(task) => match self.begin_task(instance, task) {
+                Ok(first) => self.schedule(instance, task, GenerationStart { step_deadline, ..first }),
+                Err(failure) => self.fail_step(instance, failure),
+            },
             PlannedKind::Signal(signal) if self.is_dry_run() => {
                 self.skip_in_dry_run(instance, Some(json!({"kind": "signal", "name": signal.name})));
             }
@@ -148,6 +146,21 @@ impl<'d> Decider<'_, 'd, '_> {
             return Err(Failure { nothing_done: true, ..self.run_too_large("value") });
         }
         Ok(output)
+    }
+
+    /// Evaluates what a task keeps for all its attempts, and lets the policies judge that.
+    fn begin_task(&mut self, instance: &Instance<'d>, task: &PlannedTask) -> Result<GenerationStart, Failure> {
+        let input = self.input(instance, task)?;
+        let route = task.route.as_ref().map(|route| {
+            let view = self.draft.view(instance);
+            route.evaluate(
+                |field| field.template.render(&view).map_err(|error| error.into_failure(&field.path)),
+                |message| permanent(failure_type::EXPRESSION, &message),
+            )
+        });
+        let route = route.transpose()?.map(Box::new);
+        self.judge(instance, input.as_ref(), route.as_deref())?;
+        Ok(GenerationStart { input, route, step_deadline: None })
     }
 
     fn input(&self, instance: &Instance<'d>, task: &PlannedTask) -> Result<Option<Payload>, Failure> {

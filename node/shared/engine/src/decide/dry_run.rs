@@ -76,7 +76,7 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         let would = match task.builtin {
             Some(builtin) => json!({"kind": builtin.kind(), "with": with}),
-            None => json!({"kind": "task", "type": task.task_type, "queue": task.queue, "with": with}),
+            None => json!({"kind": "task", "type": task.task_type, "queue": task.queue_of_pool(0, first.route.as_deref()), "with": with}),
         };
         self.skip_in_dry_run(instance, Some(would));
         None

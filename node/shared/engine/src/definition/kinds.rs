@@ -43,11 +43,11 @@ pub enum Kind {
 pub struct TaskDefinition {
     /// Name under which workers register the function that is executed.
     pub task_type: String,
-    /// Queue in which the task waits. Empty means `default`.
+    /// Template of the queue in which the task waits. Empty means `default`.
     pub queue: String,
     /// Priority from 1 to 5. 0 means 3.
     pub priority: i32,
-    /// Labels that a worker must have to get the task.
+    /// Labels that a worker must have to get the task. The values are templates.
     pub selectors: BTreeMap<String, String>,
     /// Worker pools that are tried one after another.
     pub pools: Vec<PoolDefinition>,
@@ -64,7 +64,7 @@ pub struct TaskDefinition {
 /// A worker pool: one of the queues in which a task is tried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolDefinition {
-    /// Queue of the pool.
+    /// Template of the pool's queue.
     pub queue: String,
     /// Number of preemptions after which the task moves to the next pool. 0 means the default.
     pub max_preemptions: u32,
@@ -116,6 +116,8 @@ pub struct HttpDefinition {
     pub fail_on_crash: bool,
     /// How the request proves who sends it.
     pub auth: Option<AuthDefinition>,
+    /// Labels that the node must have. The values are templates.
+    pub selectors: BTreeMap<String, String>,
 }
 
 /// The credentials of a request. Their fields are the same in the definition and in the request document.
@@ -166,6 +168,8 @@ pub struct GateDefinition {
     pub hold_for: Option<Millis>,
     /// True if a measurement without data fails the gate.
     pub fail_on_no_data: bool,
+    /// Labels that the node must have. The values are templates.
+    pub selectors: BTreeMap<String, String>,
 }
 
 /// A query of a gate. Texts are templates.
@@ -347,6 +351,8 @@ pub struct EmitDefinition {
     pub sinks: Vec<SinkDefinition>,
     /// A run that gets the event's data as a signal.
     pub signal: Option<SignalTarget>,
+    /// Labels that the node must have. The values are templates.
+    pub selectors: BTreeMap<String, String>,
 }
 
 /// An HTTP endpoint that takes events. Texts are templates.

@@ -45,12 +45,14 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             run::ended(head, event.time, *status, output, failure, principal, reason);
             head.unknown_result = *unknown_result;
         }
-        EventKind::StepQueued { step, input, queue, priority, schedule_deadline, step_deadline } => {
+        EventKind::StepQueued { step, input, route, queue, priority, schedule_deadline, step_deadline } => {
             let state = state.step(step)?;
+            step::routed(state, route);
             step::queued(state, event.time, input, queue, *priority, *schedule_deadline, *step_deadline);
         }
-        EventKind::StepLeased { step, attempt, token, worker, queue, priority, lease, input, step_deadline, attempt_deadline } => {
+        EventKind::StepLeased { step, attempt, token, worker, route, queue, priority, lease, input, step_deadline, attempt_deadline } => {
             let state = state.step(step)?;
+            step::routed(state, route);
             step::ready(state, event.time, input, *step_deadline);
             step::leased(state, event.time, *attempt, *token, worker, *lease, *attempt_deadline);
             state.queue.clone_from(queue);

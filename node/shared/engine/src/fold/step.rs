@@ -20,6 +20,12 @@ pub(super) fn ready(state: &mut StepState, time: Timestamp, input: &Option<Paylo
     }
 }
 
+pub(super) fn routed(state: &mut StepState, route: &Option<Box<crate::Route>>) {
+    if route.is_some() {
+        state.route.clone_from(route);
+    }
+}
+
 pub(super) fn queued(
     state: &mut StepState,
     time: Timestamp,

@@ -159,7 +159,7 @@ impl Compiler<'_> {
                 Compiled {
                     condition: None,
                     timeout: None,
-                    kind: Some(PlannedKind::Task(Box::new(self.builtin(BuiltIn::Gate, with, &around)))),
+                    kind: Some(PlannedKind::Task(Box::new(self.builtin(&at, BuiltIn::Gate, with, &gate.selectors, &around)))),
                 }
             }
         }

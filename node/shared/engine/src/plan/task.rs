@@ -6,6 +6,7 @@ use crate::Millis;
 use crate::expr::{SecretReferences, Template};
 
 use super::BuiltIn;
+use super::route::{PlannedRoute, Route};
 
 /// The type of tasks that run a command. `quorus worker exec` executes them.
 pub(super) const COMMAND_TASK: &str = "exec";
@@ -20,7 +21,8 @@ pub const SLOTS_MAX: u32 = 1_000;
 pub struct PlannedTask {
     /// Name under which workers register the function that is executed.
     pub task_type: String,
-    /// Queue in which the task waits. If there are pools, that of the first one.
+    /// Queue in which the task waits. If there are pools, that of the first one. Queues and selectors are as written here, with
+    /// their expressions.
     pub queue: String,
     /// Priority from 1 to 5.
     pub priority: u8,
@@ -53,9 +55,31 @@ pub struct PlannedTask {
     /// The secrets that `with` refers to. No other markers are replaced.
     pub secrets: SecretReferences,
     pub(crate) with: Option<Template>,
+    /// Set if a queue or a selector has an expression.
+    pub(crate) route: Option<Box<PlannedRoute>>,
 }
 
 impl PlannedTask {
+    /// True if a queue or a selector has an expression. Each generation of the step then has a [`Route`].
+    pub fn is_routed(&self) -> bool {
+        self.route.is_some()
+    }
+
+    /// The queue of the task, or that of each pool. Without a `route`, they are as written.
+    pub fn queues<'t>(&'t self, route: Option<&'t Route>) -> impl Iterator<Item = &'t str> {
+        (0..self.pools.len().max(1)).map(move |pool| self.queue_of_pool(pool, route))
+    }
+
+    /// The queue of the pool at this position.
+    pub(crate) fn queue_of_pool<'t>(&'t self, pool: usize, route: Option<&'t Route>) -> &'t str {
+        route.and_then(|route| route.queues.get(pool)).or(self.pools.get(pool).map(|pool| &pool.queue)).unwrap_or(&self.queue)
+    }
+
+    /// The labels that a worker must have. Without a `route`, they are as written.
+    pub fn selectors<'t>(&'t self, route: Option<&'t Route>) -> &'t BTreeMap<String, String> {
+        route.map_or(&self.selectors, |route| &route.selectors)
+    }
+
     /// The time that an attempt gets to stop for any cause. `None` for a function without a `cancel_grace`: it gets the
     /// cluster's `default` only when it is cancelled.
     pub fn assured_grace(&self, default: Millis) -> Option<Millis> {

@@ -39,7 +39,7 @@ fn run(id: &str) -> Run {
 }
 
 fn judge_step(policies: &Policies, run: &Run, step: &str, with: &Value, now: Timestamp) -> Verdicts {
-    policies.judge(&PolicySubject::Step { run, step: &step.into(), input: Some(&Payload::json(with)) }, now)
+    policies.judge(&PolicySubject::Step { run, step: &step.into(), input: Some(&Payload::json(with)), route: None }, now)
 }
 
 fn verdicts(verdicts: &Verdicts) -> Vec<&'static str> {
@@ -129,7 +129,7 @@ fn a_denial_names_the_policy_the_reason_the_runbook_and_the_override() {
     let warns = PolicyDefinition { name: "w".into(), mode: PolicyMode::Warn, ..definition.clone() };
     let policies = Policies::new([definition, warns, enforced(PolicyPoint::Start, "false")].map(compiled));
     let (run, step) = (run("r"), "deploy".into());
-    let subject = PolicySubject::Step { run: &run, step: &step, input: None };
+    let subject = PolicySubject::Step { run: &run, step: &step, input: None, route: None };
     assert_eq!(
         policies.judge(&subject, NOW).denial(&subject).unwrap().to_string(),
         "denied by policy p: it is not pinned (owner: security, runbook: https://runbooks.example.org/p). A cluster-operator or \

@@ -9,7 +9,10 @@ use serde_json::{Map, Value, json};
 
 use super::{PolicyPoint, called_hosts, foreseen_hosts};
 use crate::expr::{Type, Variables, with_secrets_named};
-use crate::{Payload, Plan, PlannedKind, PlannedNeed, PlannedStep, Principal, Role, Run, RunOn, StepId, Timestamp, with_values_in_place};
+use crate::plan::is_computed;
+use crate::{
+    Payload, Plan, PlannedKind, PlannedNeed, PlannedStep, Principal, Role, Route, Run, RunOn, StepId, Timestamp, with_values_in_place,
+};
 
 /// The number of steps that the estimate of a condition's cost assumes.
 const STEPS_ASSUMED: f64 = 100.0;
@@ -54,6 +57,8 @@ pub enum PolicySubject<'a> {
         step: &'a StepId,
         /// The evaluated `with`, as the first event of the step records it.
         input: Option<&'a Payload>,
+        /// The computed queues and selectors, if the task has any.
+        route: Option<&'a Route>,
     },
 }
 
@@ -89,6 +94,15 @@ impl<'a> PolicySubject<'a> {
 
 /// The variables at a point, with their types.
 pub(super) fn types(at: PolicyPoint) -> Vec<(&'static str, Type)> {
+    types_of_format(at, true)
+}
+
+/// The same for nodes before format 6.
+pub(super) fn types_before_selectors(at: PolicyPoint) -> Vec<(&'static str, Type)> {
+    types_of_format(at, false)
+}
+
+fn types_of_format(at: PolicyPoint, has_selectors: bool) -> Vec<(&'static str, Type)> {
     use Type::{Any, Bool, Number, Object, Text, Word};
     let (texts, labels) = (|| Type::list(Text), || Type::Map(Box::new(Text)));
     let caller = ("caller", Object(vec![("subject", Text), ("issuer", Text), ("roles", texts()), ("verified", Bool)]));
@@ -104,6 +118,7 @@ pub(super) fn types(at: PolicyPoint) -> Vec<(&'static str, Type)> {
         ("hosts", texts()),
         ("with", Any),
     ];
+    step.extend(has_selectors.then(|| ("selectors", labels())));
     if at == PolicyPoint::Apply {
         workflow.extend([("owner", Text), ("runbook", Text), ("description", Text), ("timeout", Text), ("spec", Any)]);
         step.extend([("parent", Text), ("needs", texts()), ("timeout", Text), ("after_approval", Bool), ("spec", Any)]);
@@ -160,9 +175,9 @@ impl<'a> SubjectVariables<'a> {
             ("caller", PolicySubject::Apply { caller, .. }) => object(members, |member| of_caller(caller, member)),
             ("workflow", PolicySubject::Apply { workflow, .. }) => object(members, |member| of_applied(workflow, member)),
             (_, PolicySubject::Apply { workflow, .. }) => written_steps(workflow, members),
-            ("step", PolicySubject::Step { run, step, input }) => {
+            ("step", PolicySubject::Step { run, step, input, route }) => {
                 let planned = run.plan().planned(step).ok_or_else(|| format!("the workflow has no step {step}"))?;
-                begun_step(planned, input, members)?
+                begun_step(planned, input, route, members)?
             }
             (_, PolicySubject::Start { run } | PolicySubject::Step { run, .. }) => match name {
                 "input" => return run.parsed_input(),
@@ -236,7 +251,7 @@ fn of_applied(AppliedWorkflow { plan, written }: &AppliedWorkflow<'_>, member: &
 }
 
 /// The members that a step has at `apply` and at `step`.
-fn of_step(step: &PlannedStep, member: &str) -> Value {
+fn of_step(step: &PlannedStep, route: Option<&Route>, member: &str) -> Value {
     let task = step.kind.task().filter(|task| task.builtin.is_none());
     match (member, task) {
         ("id", _) => json!(step.id.as_str()),
@@ -244,10 +259,10 @@ fn of_step(step: &PlannedStep, member: &str) -> Value {
         ("role", _) => json!(step.role.name()),
         ("labels", _) => json!(step.labels),
         ("type", Some(task)) => json!(task.task_type),
-        ("queue", Some(task)) => json!(task.queue),
-        ("queues", Some(task)) if task.pools.is_empty() => json!([task.queue]),
-        ("queues", Some(task)) => task.pools.iter().map(|pool| json!(pool.queue)).collect(),
+        ("queue", Some(task)) => json!(task.queue_of_pool(0, route)),
+        ("queues", Some(task)) => task.queues(route).collect(),
         ("queues", None) => json!([]),
+        ("selectors", _) => step.kind.task().map_or_else(|| json!({}), |task| json!(task.selectors(route))),
         _ => json!(""),
     }
 }
@@ -257,7 +272,12 @@ fn is_builtin(step: &PlannedStep) -> bool {
 }
 
 /// The value of `step`.
-fn begun_step(step: &PlannedStep, input: Option<&Payload>, members: &[(&'static str, bool)]) -> Result<Value, String> {
+fn begun_step(
+    step: &PlannedStep,
+    input: Option<&Payload>,
+    route: Option<&Route>,
+    members: &[(&'static str, bool)],
+) -> Result<Value, String> {
     let needs_input = members.contains(&("with", true)) || (is_builtin(step) && members.contains(&("hosts", true)));
     let mut with = match input.filter(|_| needs_input) {
         Some(input) => serde_json::from_str(&with_secrets_named(&String::from_utf8_lossy(&input.data)))
@@ -270,7 +290,7 @@ fn begun_step(step: &PlannedStep, input: Option<&Payload>, members: &[(&'static 
         "hosts" => json!([]),
         "with" if step.kind.is_command() => or_empty(with_values_in_place(with.take())),
         "with" => or_empty(with.take()),
-        other => of_step(step, other),
+        other => of_step(step, route, other),
     }))
 }
 
@@ -286,7 +306,9 @@ fn written_steps(AppliedWorkflow { plan, written }: &AppliedWorkflow<'_>, member
         let pointer = format!("/{}", step.path.replace(['.', '['], "/").replace(']', ""));
         let spec = written.pointer(&pointer).unwrap_or(&Value::Null);
         let with = &spec[if is_builtin(step) { step.kind.name() } else { "with" }];
-        object(members, |member| match member {
+        // A condition that reads a missing member is violated. So no expression gets a step past a policy about its queue.
+        let known: Vec<_> = members.iter().map(|&(member, is_read)| (member, is_read && !is_computed_later(step, member))).collect();
+        object(&known, |member| match member {
             "hosts" if is_builtin(step) => json!(foreseen_hosts(with, &written["spec"]["constants"])),
             "hosts" => json!([]),
             "with" => or_empty(with.clone()),
@@ -296,10 +318,20 @@ fn written_steps(AppliedWorkflow { plan, written }: &AppliedWorkflow<'_>, member
             // A dry run passes approvals, and executes the steps that claim to be read-only.
             "after_approval" => json!(approved[step.index] && !step.read_only),
             "spec" => without_inner_steps(spec, step),
-            other => of_step(step, other),
+            other => of_step(step, None, other),
         })
     };
     plan.steps.iter().map(document).collect()
+}
+
+/// True if a member of a step has no value before the step begins.
+fn is_computed_later(step: &PlannedStep, member: &str) -> bool {
+    step.kind.task().is_some_and(|task| match member {
+        "queue" => is_computed(&task.queue),
+        "queues" => task.queues(None).any(is_computed),
+        "selectors" => task.selectors.values().any(|value| is_computed(value)),
+        _ => false,
+    })
 }
 
 /// A step as it is written. The steps inside of a container are left out, because they have entries of their own.

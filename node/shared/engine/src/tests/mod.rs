@@ -13,6 +13,7 @@ mod laws;
 mod oracle;
 mod plans;
 mod properties;
+mod routes;
 mod scale;
 mod script;
 mod scripts;

@@ -6,12 +6,12 @@ use crate::{Event, EventKind, Failure, Outcome, Payload, Run, SkipCause, StepId,
 pub(super) fn event(seq: u64, event: &Event) -> String {
     let what = match &event.kind {
         EventKind::RunStarted(info) => format!("run started{}", at("deadline", info.deadline)),
-        EventKind::StepQueued { step, input, queue, priority, schedule_deadline, step_deadline } => {
+        EventKind::StepQueued { step, input, route: _, queue, priority, schedule_deadline, step_deadline } => {
             let priority = if *priority == 3 { String::new() } else { format!(" priority {priority}") };
             let times = at("leased by", *schedule_deadline) + &at("ended by", *step_deadline);
             format!("{step} queued in {queue}{priority}{}{times}", value("with", input.as_ref()))
         }
-        EventKind::StepLeased { step, attempt, token, worker, queue: _, priority: _, lease: _, input, step_deadline, attempt_deadline } => {
+        EventKind::StepLeased { step, attempt, token, worker, input, step_deadline, attempt_deadline, .. } => {
             let times = at("attempt ends by", *attempt_deadline) + &at("step ends by", *step_deadline);
             format!("{step} leased to {} attempt {attempt} token {}{}{times}", worker.name, token.0, value("with", input.as_ref()))
         }

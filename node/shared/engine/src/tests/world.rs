@@ -47,7 +47,14 @@ pub(super) struct Pool {
 }
 
 impl Credits for Pool {
-    fn take(&mut self, queue: &str, _: &crate::PlannedStep, _: &crate::PlannedTask, _: &crate::RunInfo) -> Option<WorkerId> {
+    fn take(
+        &mut self,
+        queue: &str,
+        _: Option<&crate::Route>,
+        _: &crate::PlannedStep,
+        _: &crate::PlannedTask,
+        _: &crate::RunInfo,
+    ) -> Option<WorkerId> {
         let workers = self.by_queue.get_mut(queue).filter(|workers| !workers.is_empty());
         workers.map(|workers| workers.remove(0)).or_else(|| self.unlimited.clone())
     }

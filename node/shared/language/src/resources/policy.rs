@@ -183,6 +183,21 @@ spec:
 ";
 
     #[test]
+    fn no_expression_gets_a_step_past_a_policy_about_queues_or_selectors_at_apply() {
+        let is_allowed = |task: &str, require: &str| {
+            let loaded = crate::load(&RELEASE.replace("{queue: prod}", task), "release.yaml").unwrap();
+            let applied = applied_workflow(&loaded.workflow, &loaded.plan);
+            let policies = Policies::new([compile(&text(&format!("at: apply; require: \"steps.all(s, {require})\""))).unwrap().into()]);
+            policies.judge(&PolicySubject::Apply { workflow: &applied, caller: &Principal::default() }, Timestamp(0)).violations.is_empty()
+        };
+        assert!(!is_allowed("{queue: '${input.q}'}", "s.queue != 'prod'"));
+        assert!(!is_allowed("{pools: [{queue: a}, {queue: '${input.q}'}]}", "!('prod' in s.queues)"));
+        assert!(!is_allowed("{selectors: {region: '${input.r}'}}", "s.selectors != {'region': 'us'}"));
+        assert!(is_allowed("{queue: '${input.q}'}", "!has(s.queue) || s.queue != 'prod'"));
+        assert!(is_allowed("{selectors: {region: '${input.r}'}}", "s.queue != 'prod'"));
+    }
+
+    #[test]
     fn a_policy_at_apply_reads_all_steps_with_their_defaults() {
         let loaded = crate::load(RELEASE, "release.yaml").unwrap();
         let applied = applied_workflow(&loaded.workflow, &loaded.plan);

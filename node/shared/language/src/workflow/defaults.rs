@@ -150,6 +150,8 @@ impl Copier<'_> {
                 fields.push("task.type".to_owned());
             }
             if task.queue.is_empty() && task.pools.is_empty() {
+                let queues = default.pools.iter().map(|pool| &pool.queue).chain([&default.queue]);
+                queues.for_each(|queue| self.check_scope(path, "queue", queue));
                 (task.queue, task.pools) = (default.queue.clone(), default.pools.clone());
                 fields.extend(["task.queue", "task.pools"].map(str::to_owned));
             }
@@ -175,6 +177,7 @@ impl Copier<'_> {
             }
             for (name, value) in &default.selectors {
                 if !task.selectors.contains_key(name) {
+                    self.check_scope(path, "selector", value);
                     task.selectors.insert(name.clone(), value.clone());
                     fields.push(format!("task.selectors.{name}"));
                 }
@@ -183,6 +186,15 @@ impl Copier<'_> {
         }
         if task.r#type == "exec" && !self.is_in_template {
             self.command(path, with);
+        }
+    }
+
+    /// Refuses a default with an expression for a step of a template, where `input` would mean something else.
+    fn check_scope(&mut self, path: &str, what: &str, default: &str) {
+        if self.is_in_template && default.contains("${") {
+            let message = format!("this step of a template can't get the computed {what} of `defaults.task`");
+            let hint = format!("give the {what} in the `defaults` of the use, where `input` has the template's parameters");
+            self.problems.push(Problem::error(format!("{path}.task"), "expression-not-allowed", message).with_hint(hint));
         }
     }
 

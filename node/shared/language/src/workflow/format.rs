@@ -35,6 +35,9 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.TaskStep.on_crash", 6),
     ("quorus.v1.TaskStep.cancel_grace", 6),
     ("quorus.v1.StepDefaults.on_crash", 6),
+    ("quorus.v1.HttpStep.selectors", 6),
+    ("quorus.v1.GateStep.selectors", 6),
+    ("quorus.v1.EmitStep.selectors", 6),
 ];
 
 /// The format that a workflow needs, and the reason.
@@ -60,7 +63,11 @@ pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
     let plan = check(workflow).0;
     let extension = plan.as_ref().and_then(|plan| plan.extension).map(NeededFormat::of_extension);
     let since = |format, feature: Option<String>| feature.map(|feature| NeededFormat { format, feature });
-    let in_expression = plan.and_then(|plan| since(5, plan.since_format_5).or(since(4, plan.since_format_4)));
+    let in_expression = plan.and_then(|plan| {
+        let is_routed = plan.steps.iter().filter_map(|step| step.kind.task()).any(|task| task.is_routed());
+        let route = is_routed.then(|| "an expression in a queue or a selector".to_owned());
+        since(6, route).or(since(5, plan.since_format_5)).or(since(4, plan.since_format_4))
+    });
     in_message(&message).max(extension).max(in_expression)
 }
 

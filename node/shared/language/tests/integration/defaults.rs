@@ -128,3 +128,14 @@ fn a_redriven_item_keeps_its_name_and_what_its_defaults_read() {
     let steps = compile(&item.workflow).unwrap().steps;
     assert!(matches!(&steps[2].kind, Some(quorus_engine::Kind::ForEach(each)) if each.item_name.is_some()));
 }
+
+#[test]
+fn a_computed_default_queue_is_refused_for_the_steps_of_a_template() {
+    only(
+        "expression-not-allowed",
+        "
+  defaults: {task: {queue: '${input.queue}'}}
+  templates: {t: {steps: [{id: a, task: {type: w}}]}}
+  steps: [{id: own, task: {type: w}}, {id: u, «use»: {name: t}}]",
+    );
+}

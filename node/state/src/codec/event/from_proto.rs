@@ -10,7 +10,7 @@ use crate::codec::{
     },
     outcome::outcome_from_proto,
     payload_from_proto, principal_from_proto, run_status_from_proto, skip_cause_from_proto,
-    step::priority_from_proto,
+    step::{priority_from_proto, route_from_proto},
     step_status_from_proto, worker_from_proto,
 };
 
@@ -25,6 +25,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             step: step(event.step),
             input: event.input.map(payload_from_proto),
             queue: event.queue,
+            route: event.route.map(|route| route_from_proto(*route)),
             priority: priority_from_proto(event.priority)?,
             schedule_deadline: event.schedule_deadline_ms.map(Timestamp),
             step_deadline: event.step_deadline_ms.map(Timestamp),
@@ -35,6 +36,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             token: Token(event.token),
             worker: event.worker.map(worker_from_proto).unwrap_or_default(),
             queue: event.queue,
+            route: event.route.map(|route| route_from_proto(*route)),
             priority: priority_from_proto(event.priority)?,
             lease: Millis(event.lease_ms),
             input: event.input.map(payload_from_proto),

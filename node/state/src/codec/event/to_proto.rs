@@ -9,28 +9,34 @@ use crate::codec::{
     failure_to_proto, info_to_proto,
     lifecycle::{approval_to_proto, uid_to_proto},
     outcome::outcome_to_proto,
-    payload_to_proto, principal_to_proto, run_status_to_proto, skip_cause_to_proto, step_status_to_proto, worker_to_proto,
+    payload_to_proto, principal_to_proto, run_status_to_proto, skip_cause_to_proto,
+    step::route_to_proto,
+    step_status_to_proto, worker_to_proto,
 };
 
 /// Converts the kind of an event to its protobuf message.
 pub(super) fn kind(kind: &EventKind) -> Kind {
     match kind {
         EventKind::RunStarted(info) => Kind::RunStarted(log::RunStarted { run: Some(info_to_proto(info)) }),
-        EventKind::StepQueued { step, input, queue, priority, schedule_deadline, step_deadline } => Kind::StepQueued(log::StepQueued {
-            step: text(step),
-            input: input.as_ref().map(payload_to_proto),
-            queue: queue.clone(),
-            priority: (*priority).into(),
-            schedule_deadline_ms: millis(schedule_deadline),
-            step_deadline_ms: millis(step_deadline),
-        }),
-        EventKind::StepLeased { step, attempt, token, worker, queue, priority, lease, input, step_deadline, attempt_deadline } => {
+        EventKind::StepQueued { step, input, route, queue, priority, schedule_deadline, step_deadline } => {
+            Kind::StepQueued(log::StepQueued {
+                step: text(step),
+                input: input.as_ref().map(payload_to_proto),
+                queue: queue.clone(),
+                route: route.as_deref().map(route_to_proto),
+                priority: (*priority).into(),
+                schedule_deadline_ms: millis(schedule_deadline),
+                step_deadline_ms: millis(step_deadline),
+            })
+        }
+        EventKind::StepLeased { step, attempt, token, worker, route, queue, priority, lease, input, step_deadline, attempt_deadline } => {
             Kind::StepLeased(log::StepLeased {
                 step: text(step),
                 attempt: *attempt,
                 token: token.0,
                 worker: Some(worker_to_proto(worker)),
                 queue: queue.clone(),
+                route: route.as_deref().map(route_to_proto),
                 priority: (*priority).into(),
                 lease_ms: lease.0,
                 input: input.as_ref().map(payload_to_proto),

@@ -89,6 +89,7 @@ fn start(uid: u128, steps: usize) -> log::RunBatch {
         RunInfo { namespace: "ns".into(), run_id: format!("run-{uid}"), uid: RunUid(uid), request_id: "req".into(), ..RunInfo::default() };
     let queued = (0..steps).map(|number| EventKind::StepQueued {
         step: step(number),
+        route: None,
         input: None,
         queue: "q".into(),
         priority: 3,
@@ -110,6 +111,7 @@ fn epoch() -> Entry {
 fn lease(uid: u128, sequence: u64, number: usize) -> log::RunBatch {
     let leased = EventKind::StepLeased {
         step: step(number),
+        route: None,
         attempt: 1,
         token: Token(sequence + 1),
         worker: worker(),

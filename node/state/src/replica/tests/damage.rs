@@ -70,6 +70,7 @@ fn open_run(uid: RunUid) -> log::RunBatch {
     let info = RunInfo { namespace: "ns".into(), run_id: uid.to_string(), uid, labels, ..RunInfo::default() };
     let queued = |step: &str| EventKind::StepQueued {
         step: step.into(),
+        route: None,
         input: Some(payload.clone()),
         queue: "q".into(),
         priority: 3,

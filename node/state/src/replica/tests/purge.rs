@@ -267,7 +267,15 @@ fn a_neighbour_stays_while_it_owes_something_or_a_trigger_follows_it() {
 fn only_a_run_that_was_in_memory_since_its_start_gets_single_deletes() {
     for (is_restarted, singles) in [(false, 2), (true, 0)] {
         let (input, schedule_deadline, step_deadline) = (None, None, None);
-        let queued = EventKind::StepQueued { step: "a".into(), input, queue: "q".into(), priority: 3, schedule_deadline, step_deadline };
+        let queued = EventKind::StepQueued {
+            step: "a".into(),
+            route: None,
+            input,
+            queue: "q".into(),
+            priority: 3,
+            schedule_deadline,
+            step_deadline,
+        };
         let (step, status) = ("a".into(), StepStatus::Succeeded);
         let ended =
             EventKind::StepEnded { step, status, output: None, failure: None, skip: None, handled: false, undo: false, keeps_items: false };

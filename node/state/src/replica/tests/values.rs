@@ -18,7 +18,15 @@ fn payload(byte: u8, bytes: usize) -> Option<Payload> {
 }
 
 fn queued(step: &str, input: Option<Payload>) -> EventKind {
-    EventKind::StepQueued { step: step.into(), input, queue: "q".into(), priority: 3, schedule_deadline: None, step_deadline: None }
+    EventKind::StepQueued {
+        step: step.into(),
+        route: None,
+        input,
+        queue: "q".into(),
+        priority: 3,
+        schedule_deadline: None,
+        step_deadline: None,
+    }
 }
 
 fn decision(expected_seq: u64, kinds: &[EventKind]) -> log::RunBatch {

@@ -1,7 +1,10 @@
 //! Migrate: continues a run with another version of its workflow. All steps that were started must
 //! be the same in both versions.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{super::Decider, Justification};
 use crate::{
@@ -60,7 +63,11 @@ impl Decider<'_, '_, '_> {
                     .or_else(|| {
                         has_other_input(status, before, after).then(|| format!("step {id} was given its input, and its `with` differs"))
                     })
-                    .or_else(|| has_other_slots(status, before, after).then(|| format!("step {id} has a task, and its `slots` differ"))),
+                    .or_else(|| has_other_slots(status, before, after).then(|| format!("step {id} has a task, and its `slots` differ")))
+                    .or_else(|| {
+                        has_other_route(status, before, after)
+                            .then(|| format!("step {id} has a task, and its computed queues or selectors differ"))
+                    }),
             };
             found.extend(difference.filter(|difference| !found.contains(difference)));
             if found.len() == NAMED_MAX {
@@ -83,10 +90,10 @@ impl Decider<'_, '_, '_> {
             if !is_open || after.kind.task().is_none() {
                 continue;
             }
-            if from.labels == to.labels && instance.step.labels == after.labels && queues(instance.step) == queues(after) {
+            if from.labels == to.labels && instance.step.labels == after.labels && written_route(instance.step) == written_route(after) {
                 continue;
             }
-            let subject = PolicySubject::Step { run: &moved, step: id, input: state.input.as_ref() };
+            let subject = PolicySubject::Step { run: &moved, step: id, input: state.input.as_ref(), route: state.route.as_deref() };
             let verdicts = self.context.policies.judge(&subject, self.context.now);
             if let Some(denial) = verdicts.denial(&subject) {
                 return Err(Rejection::CantMigrate(vec![format!("step {id} has a task, which would be {denial}")]));
@@ -221,9 +228,18 @@ fn has_other_slots(status: StepStatus, before: &PlannedStep, after: &PlannedStep
     matches!(status, StepStatus::Queued | StepStatus::Leased) && slots(before) != slots(after)
 }
 
-/// The queue of a task, and those of its pools.
-fn queues(step: &PlannedStep) -> Option<(&String, Vec<&String>)> {
-    step.kind.task().map(|task| (&task.queue, task.pools.iter().map(|pool| &pool.queue).collect()))
+/// True if the step has not ended, and would compute other queues or selectors. They are computed once in a generation.
+fn has_other_route(status: StepStatus, before: &PlannedStep, after: &PlannedStep) -> bool {
+    let is_same = match [before, after].map(|step| step.kind.task().and_then(|task| task.route.as_ref())) {
+        [Some(before), Some(after)] => before.is_same_as(after),
+        [before, after] => before.is_none() && after.is_none(),
+    };
+    !is_same && !status.is_final()
+}
+
+/// The queues and the selectors of a task, as they are written.
+fn written_route(step: &PlannedStep) -> Option<(Vec<&str>, &BTreeMap<String, String>)> {
+    step.kind.task().map(|task| (task.queues(None).collect(), &task.selectors))
 }
 
 fn has_same(before: Option<&Template>, after: Option<&Template>) -> bool {

@@ -128,7 +128,7 @@ impl<'d> Decider<'_, 'd, '_> {
             self.push(EventKind::StepCheckpointed { step: instance.id.clone(), attempt, checkpoint });
         }
         let step_deadline = self.step_timeout(instance).map(|timeout| self.context.now.plus(timeout));
-        self.schedule(instance, task, GenerationStart { input: None, step_deadline });
+        self.schedule(instance, task, GenerationStart { step_deadline, ..GenerationStart::default() });
     }
 }
 

@@ -1,11 +1,16 @@
 //! Lets the policies judge a task before its first attempt, and records their violations.
 
-use crate::{EventKind, Failure, Payload, PolicySubject, PolicyViolation, StepId, decide::Decider, run::Instance};
+use crate::{EventKind, Failure, Payload, PolicySubject, PolicyViolation, Route, StepId, decide::Decider, run::Instance};
 
 impl<'d> Decider<'_, 'd, '_> {
-    /// Judges a task with its evaluated `with`. Returns its failure if it is denied.
-    pub(in crate::decide) fn judge(&mut self, instance: &Instance<'d>, input: Option<&Payload>) -> Result<(), Failure> {
-        let subject = PolicySubject::Step { run: self.draft.run, step: &instance.id, input };
+    /// Judges a task with its evaluated `with`, queues and selectors. Returns its failure if it is denied.
+    pub(in crate::decide) fn judge(
+        &mut self,
+        instance: &Instance<'d>,
+        input: Option<&Payload>,
+        route: Option<&Route>,
+    ) -> Result<(), Failure> {
+        let subject = PolicySubject::Step { run: self.draft.run, step: &instance.id, input, route };
         let verdicts = self.context.policies.judge(&subject, self.context.now);
         let denial = verdicts.denial(&subject);
         self.draft.spend_on_policies(verdicts.rounds);

@@ -1,7 +1,7 @@
 //! Schedules a task: leases it at once if a worker has room, and queues it otherwise.
 
 use crate::{
-    EventKind, Payload, PlannedPool, PlannedTask, Timestamp, Token, WorkerId,
+    EventKind, Payload, PlannedPool, PlannedTask, Route, Timestamp, Token, WorkerId,
     decide::Decider,
     run::{Instance, States},
 };
@@ -10,6 +10,7 @@ use crate::{
 #[derive(Default)]
 pub(in crate::decide) struct GenerationStart {
     pub(in crate::decide) input: Option<Payload>,
+    pub(in crate::decide) route: Option<Box<Route>>,
     pub(in crate::decide) step_deadline: Option<Timestamp>,
 }
 
@@ -21,18 +22,22 @@ impl<'d> Decider<'_, 'd, '_> {
         let Some(first) = first else { return };
         let step_deadline = first.step_deadline.or_else(|| self.draft.current(instance)?.step_deadline);
         self.leave_late_pools(instance, task, step_deadline);
-        let queue = self.queue(instance, task);
+        let pool = self.pool_position(instance) as usize;
         let spent = self.spent(instance);
         let waits = self.draft.head().paused_by.is_some() || self.is_held_back(instance) || spent.is_some() || self.may_have_run(instance);
         // Only the queue knows which workers read journals.
         let has_journal = self.draft.current(instance).is_some_and(|state| state.journal.is_some());
-        let worker = if waits || has_journal { None } else { self.context.credits.take(queue, instance.step, task, self.draft.run.info()) };
+        let route = first.route.as_deref().or_else(|| self.draft.current(instance)?.route.as_deref());
+        let queue = task.queue_of_pool(pool, route);
+        let worker =
+            if waits || has_journal { None } else { self.context.credits.take(queue, route, instance.step, task, self.draft.run.info()) };
         match worker {
             Some(worker) => self.lease(instance, task, worker, first),
             None => self.push(EventKind::StepQueued {
                 step: instance.id.clone(),
-                input: first.input,
                 queue: queue.to_owned(),
+                input: first.input,
+                route: first.route,
                 priority: task.priority,
                 schedule_deadline: Some(self.leased_by(instance, task, step_deadline)),
                 step_deadline: first.step_deadline,
@@ -48,7 +53,8 @@ impl<'d> Decider<'_, 'd, '_> {
         if self.withholds(instance) {
             return;
         }
-        let queue = self.queue(instance, task);
+        let route = first.route.as_deref().or_else(|| self.draft.current(instance)?.route.as_deref());
+        let queue = task.queue_of_pool(self.pool_position(instance) as usize, route).to_owned();
         let attempt = self.draft.current(instance).map_or(0, |state| state.attempt) + 1;
         let token = Token::new(self.context.era, self.draft.head().seq + 1);
         self.push(EventKind::StepLeased {
@@ -56,7 +62,8 @@ impl<'d> Decider<'_, 'd, '_> {
             attempt,
             token,
             worker,
-            queue: queue.to_owned(),
+            route: first.route,
+            queue,
             priority: task.priority,
             lease: self.context.lease,
             input: first.input,
@@ -66,10 +73,6 @@ impl<'d> Decider<'_, 'd, '_> {
         if instance.step.point_of_no_return {
             self.pass_no_return(instance);
         }
-    }
-
-    fn queue<'t>(&self, instance: &Instance<'d>, task: &'t PlannedTask) -> &'t str {
-        self.pool(instance, task).map_or(&task.queue, |pool| &pool.queue)
     }
 
     /// When the task has waited too long in its queue. It then moves to the next pool or fails.

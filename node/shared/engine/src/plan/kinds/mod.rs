@@ -12,6 +12,8 @@ mod people;
 mod simple;
 mod task;
 
+use std::collections::BTreeMap;
+
 pub use image::{container_cpu, container_memory};
 
 use super::expressions::{Compiler, ExpressionPosition};
@@ -55,17 +57,17 @@ impl Compiler<'_> {
                 Some(PlannedKind::Task(Box::new(PlannedTask {
                     only_reads: http::only_reads(http),
                     fail_on_crash: http.fail_on_crash,
-                    ..self.builtin(BuiltIn::Http, with, around)
+                    ..self.builtin(at, BuiltIn::Http, with, &http.selectors, around)
                 })))
             }
             Kind::Gate(gate) => {
                 let with = self.gate(at, "gate", gate, None);
-                Some(PlannedKind::Task(Box::new(self.builtin(BuiltIn::Gate, with, around))))
+                Some(PlannedKind::Task(Box::new(self.builtin(at, BuiltIn::Gate, with, &gate.selectors, around))))
             }
             Kind::Emit(emit) => {
                 let with = self.emit(at, emit);
                 let starts = emit.signal.as_ref().map(|signal| signal.workflow.clone()).unwrap_or_default();
-                Some(PlannedKind::Task(Box::new(PlannedTask { starts, ..self.builtin(BuiltIn::Emit, with, around) })))
+                Some(PlannedKind::Task(Box::new(PlannedTask { starts, ..self.builtin(at, BuiltIn::Emit, with, &emit.selectors, around) })))
             }
             Kind::Wait(wait) => self.wait(at, wait).map(PlannedKind::Wait),
             Kind::Set(value) => Some(PlannedKind::Set(super::PlannedTemplate(self.template(at, ".set", value)))),
@@ -80,7 +82,14 @@ impl Compiler<'_> {
     }
 
     /// Plans a task that nodes execute themselves.
-    pub(super) fn builtin(&mut self, builtin: BuiltIn, with: Template, around: &AttemptFields<'_>) -> PlannedTask {
+    pub(super) fn builtin(
+        &mut self,
+        at: &ExpressionPosition,
+        builtin: BuiltIn,
+        with: Template,
+        selectors: &BTreeMap<String, String>,
+        around: &AttemptFields<'_>,
+    ) -> PlannedTask {
         let attempt = match builtin {
             BuiltIn::Http | BuiltIn::Emit => CALL_ATTEMPT,
             BuiltIn::Gate => around.timeout.unwrap_or(GATE),
@@ -94,7 +103,8 @@ impl Compiler<'_> {
             schedule_timeout: around.schedule_timeout.unwrap_or(SCHEDULE),
             heartbeat_timeout: None,
             cancel_grace: None,
-            selectors: std::collections::BTreeMap::new(),
+            selectors: selectors.clone(),
+            route: self.route(at, builtin.kind(), &[], selectors),
             pools: Vec::<PlannedPool>::new(),
             slots: 1,
             children: Vec::new(),

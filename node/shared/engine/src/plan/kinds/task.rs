@@ -2,8 +2,9 @@
 
 use super::{AttemptFields, PRIORITY, SCHEDULE, TASK_ATTEMPT};
 use crate::plan::check_fields::zero;
-use crate::plan::check_names::{name, no_expression, word};
+use crate::plan::check_names::{name, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
+use crate::plan::route::is_computed;
 use crate::plan::task::{COMMAND_TASK, CONTAINER_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
 use crate::{Millis, TaskDefinition};
 
@@ -14,8 +15,6 @@ const POOLS_MAX: usize = 16;
 const CANCEL_GRACE_MAX: Millis = Millis(60 * 60 * 1_000);
 /// Default number of preemptions per pool. The same as for a step without pools.
 const POOL_PREEMPTIONS: u32 = 10;
-/// Maximum length of a selector. Labels of workers have the same limit.
-const SELECTOR_CHARS_MAX: usize = 256;
 
 impl Compiler<'_> {
     pub(super) fn task(&mut self, at: &ExpressionPosition, task: &TaskDefinition, around: &AttemptFields<'_>) -> PlannedTask {
@@ -42,9 +41,13 @@ impl Compiler<'_> {
             })
             .collect();
         let queue = pools.first().map(|pool| pool.queue.as_str()).unwrap_or(&task.queue);
+        let queue = if queue.is_empty() { QUEUE } else { queue };
+        let of_pools = task.pools.iter().enumerate().map(|(index, pool)| (format!("task.pools[{index}].queue"), pool.queue.as_str()));
+        let queues: Vec<_> = if pools.is_empty() { vec![("task.queue".to_owned(), queue)] } else { of_pools.collect() };
         PlannedTask {
+            route: self.route(at, "task", &queues, &task.selectors),
             task_type: task.task_type.clone(),
-            queue: if queue.is_empty() { QUEUE.to_owned() } else { queue.to_owned() },
+            queue: queue.to_owned(),
             priority: u8::try_from(task.priority).ok().filter(|priority| *priority > 0).unwrap_or(PRIORITY),
             retry: around.retry.clone(),
             attempt_timeout: around.attempt_timeout.unwrap_or(TASK_ATTEMPT),
@@ -109,23 +112,12 @@ impl Compiler<'_> {
                 self.problems.push(zero(format!("{path}.max_wait"), "max_wait"));
             }
         }
-        for (key, value) in &task.selectors {
-            if value.contains("${") {
-                self.problems.push(no_expression(&format!("{path}.selectors.{key}"), "a selector"));
-                continue;
-            }
-            let fits = |text: &str| !text.is_empty() && text.len() <= SELECTOR_CHARS_MAX && !text.chars().any(char::is_control);
-            if !fits(key) || !fits(value) {
-                let hint = format!("printable text, 1 to {SELECTOR_CHARS_MAX} characters");
-                self.error(format!("{path}.selectors.{key}"), "invalid-selector", "this can't be a label of a worker", &hint);
-            }
-        }
     }
 
     fn check_queue(&mut self, path: &str, queue: &str, required: bool) {
         if queue.starts_with("quorus.") {
             self.error(path.to_owned(), "invalid-queue", format!("`{queue}` is reserved"), "");
-        } else if required || !queue.is_empty() {
+        } else if !is_computed(queue) && (required || !queue.is_empty()) {
             word(path, "the queue's name", queue, "invalid-queue", &mut self.problems);
         }
     }

@@ -93,6 +93,7 @@ impl Compiler {
             answer_encoding: http.answer_encoding.clone(),
             keep_credentials: http.keep_credentials,
             auth: http.auth.as_ref().map(auth),
+            selectors: http.selectors.clone(),
             expect: http.expect.clone(),
             max_body_bytes: http.max_body_bytes,
             allow_private: http.allow_private,
@@ -115,6 +116,7 @@ impl Compiler {
             query,
             queries: gate.queries.iter().map(|(name, query)| (name.clone(), named(query))).collect(),
             condition: gate.condition.clone(),
+            selectors: gate.selectors.clone(),
             fail_if: given(&gate.fail_if),
             interval: self.millis(&format!("{path}.interval"), gate.interval.as_ref()),
             hold_for: self.millis(&format!("{path}.hold_for"), gate.hold_for.as_ref()),
@@ -186,6 +188,7 @@ impl Compiler {
             allow_private: sink.allow_private,
         };
         EmitDefinition {
+            selectors: emit.selectors.clone(),
             event_type: emit.r#type.clone(),
             source: emit.source.clone(),
             subject: emit.subject.clone(),
