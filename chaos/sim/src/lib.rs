@@ -31,6 +31,8 @@ mod harvest;
 mod last_check;
 mod layout;
 mod load;
+#[cfg(test)]
+mod losses;
 mod plan;
 mod regressions;
 mod scene;

@@ -22,6 +22,7 @@ mod notifiers;
 mod operations;
 mod progress;
 mod repairs;
+mod routes;
 mod services;
 mod single_tries;
 mod tasks;
@@ -86,6 +87,7 @@ const ROWS: &[(Feature, New)] = &[
     (Feature::Pruning, automation::pruning::new),
     (Feature::Watches, watches::new),
     (Feature::SingleTries, single_tries::new),
+    (Feature::Regions, routes::new),
 ];
 
 /// The future of a driver: `Box::pin(async move { … })`.
