@@ -60,6 +60,14 @@ old_clients() { # uses the command line and the worker of each release
     done
 }
 
+old_regions() { # upgrades clusters in several regions from the last release
+    local verdict=valid
+    # Nodes of the first two formats have no labels.
+    git merge-base --is-ancestor d8c687a2 "${releases[-1]}" || return 0
+    scripts/old-regions.sh "${releases[-1]}" || { verdict=VIOLATED && worst=1; }
+    lines+=("$(printf '%-28s %s' old-regions "$verdict"), from commit ${releases[-1]}")
+}
+
 case ${1:-short} in
 short)
     day leader-kill --seed 1 --runs 80 --rate 5 --mix small
@@ -87,11 +95,13 @@ long)
         done < <("$chaos" list --names)
     done
     old_clients
+    old_regions
     for name in $left_out; do lines+=("$(printf '%-28s %s' "$name" "left out: it needs root")"); done
     ;;
 upgrades)
     upgrades --seed 1
     old_clients
+    old_regions
     ;;
 libraries)
     shift

@@ -14,8 +14,8 @@ import (
 var mistakes = []struct{ name, right, wrong, finder string }{
 	{
 		"a new session renews leases",
-		"t.report(t.held[lease])",
-		"RIGHT; if PLANTED { t.held[lease].deadline = now + t.leaseTime }",
+		"if h.streams < maxStreams ||",
+		"if PLANTED { h.deadline = now + t.leaseTime }; RIGHT",
 		"a new session renews no lease",
 	},
 	{
