@@ -194,10 +194,9 @@ mod tests {
         let run = scene.start("order-7", "w");
         scene.task(&run, "charge");
         scene.succeed(&run);
-        let mut evidence = scene.evidence();
-        folder.write(&evidence).unwrap();
-        evidence.setup.files = folder.files_of_evidence().unwrap();
-        folder.write(&evidence).unwrap();
+        folder.write(&scene.evidence()).unwrap();
+        folder.seal(folder.files_of_evidence().unwrap()).unwrap();
+        let evidence = folder.read().unwrap();
         assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Valid);
 
         assert!(evidence.setup.files.iter().any(|name| name.starts_with("audit/")));
@@ -207,7 +206,13 @@ mod tests {
             assert!(results.verdict != Verdict::Valid && results.reasons.concat().contains(name), "{name}: {results:?}");
             folder.write(&evidence).unwrap();
         }
+        std::fs::write(folder.file("services.json"), "{}").unwrap();
+        assert!(judge_folder(&folder).unwrap().reasons.concat().contains("services.json is shorter"));
+        folder.write(&evidence).unwrap();
         folder.write_json("journal.json", &serde_json::json!({"deviated": true})).unwrap();
+        folder.seal(["journal.json".to_owned()]).unwrap();
         assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Deviated);
+        std::fs::remove_file(folder.file("journal.json")).unwrap();
+        assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Unknown);
     }
 }

@@ -32,6 +32,17 @@ pub(crate) const INVARIANT: Invariant = Invariant { id: "I3", title: "one outcom
 const MADE_BY_CLUSTER: &str = "Quorus";
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
+    for ((uid, step), executions) in &joined.executed {
+        let mut ended = BTreeSet::new();
+        // I5 reports an execution that has begun twice.
+        for again in executions.iter().filter(|one| one.end.is_some() && !ended.insert((one.attempt, one.token)) && one.begin.is_none()) {
+            findings.expect(false, || {
+                let same = executions.iter().filter(|other| (other.attempt, other.token) == (again.attempt, again.token));
+                let run = joined.runs.get(uid).map_or_else(|| (*uid).to_owned(), |run| run.name());
+                Counterexample::new(run, "the ledger has two ends of one attempt").step(*step).with(same.flat_map(|one| one.testimony()))
+            });
+        }
+    }
     for run in joined.runs.values() {
         run_ends(joined, run, findings);
         for (step, view) in &run.steps {
@@ -195,6 +206,15 @@ mod tests {
     #[test]
     fn an_attempt_that_failed_and_one_that_succeeded_are_one_outcome() {
         assert_only(&legal(), &[]);
+    }
+
+    #[test]
+    fn a_second_end_of_an_attempt_in_the_ledger_is_found() {
+        let mut evidence = legal();
+        let mut again = evidence.ledger.iter().rfind(|line| line.event == LedgerEvent::End).unwrap().clone();
+        again.outcome = "failed".to_owned();
+        evidence.ledger.push(again);
+        assert_only(&evidence, &["I3"]);
     }
 
     #[test]

@@ -89,6 +89,9 @@ pub struct Setup {
     /// The files of evidence that a game day has written. If one is missing later, nothing is proven.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<String>,
+    /// Their sizes in bytes. If one is shorter later, nothing is proven either.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sizes: BTreeMap<String, u64>,
     /// The counts that the experiment demands, by name. The module `check::demand` explains the names.
     pub expects: BTreeMap<String, u64>,
 }

@@ -112,6 +112,17 @@ impl Folder {
         Ok(names)
     }
 
+    /// Notes in `setup.json` that these files belong to the evidence, with their present sizes.
+    pub fn seal(&self, names: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
+        let Some(mut setup) = self.read_json::<Setup>("setup.json")? else { return Ok(()) };
+        for name in names {
+            let bytes = fs::metadata(self.file(&name)).with_context(|| format!("reading the size of {name}"))?.len();
+            setup.sizes.insert(name.clone(), bytes);
+            setup.files.push(name);
+        }
+        self.write_json("setup.json", &setup)
+    }
+
     /// Reads all evidence. A missing file counts as empty, except `setup.json`. If that names the file, it is an error of the runner.
     pub fn read(&self) -> anyhow::Result<Evidence> {
         let setup: Setup = self.read_json("setup.json")?.with_context(|| format!("{} has no setup.json", self.path.display()))?;
@@ -126,6 +137,8 @@ impl Folder {
         if let Some(first) = missing.first() {
             harness_errors.push(format!("{} of its files of evidence are missing, such as {first}", missing.len()));
         }
+        let cut = setup.sizes.iter().filter(|(name, bytes)| fs::metadata(self.file(name)).is_ok_and(|file| file.len() < **bytes));
+        harness_errors.extend(cut.map(|(name, bytes)| format!("{name} is shorter than the {bytes} bytes that the game day has written")));
         let shapes = shapes.into_iter().map(|shape| (shape.workflow.clone(), shape)).collect();
         Ok(Evidence {
             setup,

@@ -103,7 +103,6 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64
     setup.healed_us = healed_us;
     setup.exported_us = exported_us;
     setup.end_within_us = about.game_day.end_within_seconds.saturating_mul(1_000_000);
-    setup.files = folder.files_of_evidence()?;
     // The nodes are built together with this program, so they have the same profile.
     setup.release_build = !cfg!(debug_assertions);
     if setup.wall_at_zero_ms == 0 {
@@ -118,7 +117,9 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64
     if faults.lines().filter_map(|line| serde_json::from_str::<Fault>(line).ok()).any(|fault| fault.at_us >= began_us) {
         setup.expects.entry("faults".to_owned()).or_insert(1);
     }
-    folder.write_json("setup.json", &setup)
+    (setup.files, setup.sizes) = Default::default();
+    folder.write_json("setup.json", &setup)?;
+    folder.seal(folder.files_of_evidence()?)
 }
 
 /// Copies files from the cluster's folder into the results: the records of faults and of measured figures, the

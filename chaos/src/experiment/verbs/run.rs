@@ -182,6 +182,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     signals.abort();
     if let Some(journal) = &outcome.journal {
         results.write_json("journal.json", journal)?;
+        results.seal(["journal.json".to_owned()])?;
         if journal.deviated && outcome.judgement.is_some() {
             quorus_check::recheck::judge_folder(&results)?;
         }
