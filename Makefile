@@ -51,9 +51,9 @@ sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seeds 5
 sim-recorded: ## The recorded seeds with difficult situations
 	@$(MAKE) --no-print-directory sim SIM=--regressions
 
-.PHONY: test-layouts
-test-layouts: setup ## Simulates the loss of each region in all layouts of 3 to 9 nodes, and compares it with the prediction
-	QUORUS_LAYOUTS=all $(CARGO) test $(WORKSPACE) --lib losses_are_predicted_for_other_layouts
+.PHONY: sim-layouts
+sim-layouts: ## The loss of each region in all layouts of 3 to 9 nodes, compared with the prediction of the status
+	@$(MAKE) --no-print-directory sim SIM=--layouts
 
 .PHONY: mutants
 mutants: setup ## Plants bugs in simulated clusters, one after another; fails if an invariant misses one (PROFILE=measure for searches)

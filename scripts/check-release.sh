@@ -6,7 +6,7 @@ set -uo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
-all=(mutants sim sim-recorded test-layouts gameday test-libraries fuzz test-deploy)
+all=(mutants sim sim-recorded sim-layouts gameday test-libraries fuzz test-deploy)
 checks=("$@")
 ((${#checks[@]})) || checks=("${all[@]}")
 for check in "${checks[@]}"; do

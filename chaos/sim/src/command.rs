@@ -16,7 +16,7 @@ use tokio::process::Command;
 use super::{
     features::{Features, formats},
     gate::Reach,
-    regressions,
+    losses, regressions,
     seed::{self, Outcome, SeedOptions},
     shrink,
 };
@@ -41,6 +41,9 @@ pub struct Args {
     /// Runs the recorded seeds, each with its recorded minutes
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "faults", "features"])]
     regressions: bool,
+    /// Loses each region in all layouts of 3 to 9 nodes, and compares what stops with what the status has predicted
+    #[arg(long, exclusive = true)]
+    layouts: bool,
     /// Number of concurrent simulations [default: one per processor]
     #[arg(long)]
     jobs: Option<usize>,
@@ -93,6 +96,10 @@ impl Args {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if !(args.minutes > 0.0 && args.minutes <= 600.0) {
         anyhow::bail!("--minutes is {}, expected more than 0 and at most 600", args.minutes);
+    }
+    if args.layouts {
+        log_to_stderr();
+        return Ok(if losses::check_all() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     if args.here {
         // No tokio runtime is started here: its threads would use counters that the simulation's

@@ -10,7 +10,8 @@
 //!   `layout`: the shards and groups.
 //! - `world`: the simulated hosts, and their faults. `load`: the clients and workers. `features`: what only some seeds have.
 //!   `activities`: the loads of features. `watch`: compares the replicas during the run.
-//! - [`quiet`]: a cluster without faults, for tests that count what work costs.
+//! - [`quiet`]: a cluster without faults, for tests that count what work costs. `losses` uses it to judge the predictions about
+//!   regions.
 //! - [`mutants`]: shows that the checks catch bugs that are planted on purpose.
 //! - `story`: the recorded operations, ledgers and faults, and the log. `harvest`: reads the
 //!   replicas from the disks. `seen`: counts which kinds of steps and which paths the runs went
@@ -31,7 +32,6 @@ mod harvest;
 mod last_check;
 mod layout;
 mod load;
-#[cfg(test)]
 mod losses;
 mod plan;
 mod regressions;

@@ -1,4 +1,4 @@
-//! Tests that the status predicts what the loss of each region stops. There is no other fault, so the prediction is judged in
+//! Checks that the status predicts what the loss of each region stops. There is no other fault, so the prediction is judged in
 //! both directions.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -112,13 +112,12 @@ impl Drill {
 }
 
 /// `layout` has the number of nodes in each region.
-fn check(layout: &[usize]) {
+fn check(layout: &[usize]) -> anyhow::Result<()> {
     let regions: Vec<&str> = layout.iter().zip(REGIONS).flat_map(|(nodes, region)| std::iter::repeat_n(region, *nodes)).collect();
     let (down, count) = (Arc::<Mutex<_>>::default(), layout.len());
     let labels = regions.iter().map(|region| Some((*region).to_owned())).collect();
     let cluster = Cluster { regions: labels, tick: Duration::from_millis(10), down: down.clone() };
-    let ended = quiet::run_with(1, cluster, move |site| Drill { site, regions, down, calls: 0 }.run(count));
-    ended.unwrap_or_else(|error| panic!("{layout:?}: {error:#}"));
+    quiet::run_with(1, cluster, move |site| Drill { site, regions, down, calls: 0 }.run(count))
 }
 
 /// The ways to put `nodes` into `regions`, with the largest region first, and none larger than `most`.
@@ -130,20 +129,27 @@ fn layouts(nodes: usize, regions: usize, most: usize) -> Vec<Vec<usize>> {
     (1..=most.min(nodes)).flat_map(with_first).collect()
 }
 
-#[test]
-fn losses_are_predicted_for_three_uneven_regions() {
-    check(&[3, 1, 1]);
-}
-
-#[test]
-fn losses_are_predicted_for_two_regions() {
-    check(&[2, 2]);
-}
-
-/// `QUORUS_LAYOUTS=all` checks each layout of 3 to 9 nodes in 2 to 4 regions.
-#[test]
-fn losses_are_predicted_for_other_layouts() {
+/// Checks each layout of 3 to 9 nodes in 2 to 4 regions, and prints its verdict. Returns true if all are valid.
+pub(crate) fn check_all() -> bool {
     let all = (3..=9).flat_map(|nodes| (2..=4).flat_map(move |regions| layouts(nodes, regions, nodes)));
-    let count = if std::env::var_os("QUORUS_LAYOUTS").is_some_and(|wanted| wanted == "all") { usize::MAX } else { 1 };
-    all.take(count).for_each(|layout| check(&layout));
+    let is_valid = |layout: &Vec<usize>| {
+        let checked = check(layout);
+        let verdict = checked.as_ref().map_or_else(|error| format!("VIOLATED: {error:#}"), |()| "valid".to_owned());
+        anstream::println!("nodes {layout:?}: {verdict}");
+        checked.is_ok()
+    };
+    all.filter(|layout| !is_valid(layout)).count() == 0
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn losses_are_predicted_for_three_uneven_regions() {
+        super::check(&[3, 1, 1]).unwrap();
+    }
+
+    #[test]
+    fn losses_are_predicted_for_two_regions() {
+        super::check(&[2, 2]).unwrap();
+    }
 }
