@@ -214,7 +214,9 @@ type ListWorkersResponse struct {
 	// Nodes that did not answer: their workers are missing.
 	MissingNodes []uint64 `protobuf:"varint,2,rep,packed,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty"`
 	// How many workers did not fit into this message: ask for those of a queue.
-	LeftOut       uint32 `protobuf:"varint,3,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	LeftOut uint32 `protobuf:"varint,3,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	// Workers that hold leases, but have no stream to a node that answered. Only `name`, `incarnation` and `in_use` are set.
+	Absent        []*WorkerInfo `protobuf:"bytes,4,rep,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +270,13 @@ func (x *ListWorkersResponse) GetLeftOut() uint32 {
 		return x.LeftOut
 	}
 	return 0
+}
+
+func (x *ListWorkersResponse) GetAbsent() []*WorkerInfo {
+	if x != nil {
+		return x.Absent
+	}
+	return nil
 }
 
 // DrainWorkerRequest is the request of WorkerAdminService.DrainWorker.
@@ -505,11 +514,12 @@ const file_quorus_v1_worker_admin_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"*\n" +
 	"\x12ListWorkersRequest\x12\x14\n" +
-	"\x05queue\x18\x01 \x01(\tR\x05queue\"\x86\x01\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\"\xb5\x01\n" +
 	"\x13ListWorkersResponse\x12/\n" +
 	"\aworkers\x18\x01 \x03(\v2\x15.quorus.v1.WorkerInfoR\aworkers\x12#\n" +
 	"\rmissing_nodes\x18\x02 \x03(\x04R\fmissingNodes\x12\x19\n" +
-	"\bleft_out\x18\x03 \x01(\rR\aleftOut\"t\n" +
+	"\bleft_out\x18\x03 \x01(\rR\aleftOut\x12-\n" +
+	"\x06absent\x18\x04 \x03(\v2\x15.quorus.v1.WorkerInfoR\x06absent\"t\n" +
 	"\x12DrainWorkerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x122\n" +
@@ -557,19 +567,20 @@ var file_quorus_v1_worker_admin_proto_depIdxs = []int32{
 	8,  // 1: quorus.v1.WorkerInfo.since:type_name -> google.protobuf.Timestamp
 	9,  // 2: quorus.v1.WorkerInfo.drained:type_name -> quorus.v1.Switched
 	0,  // 3: quorus.v1.ListWorkersResponse.workers:type_name -> quorus.v1.WorkerInfo
-	10, // 4: quorus.v1.DrainWorkerRequest.principal:type_name -> quorus.v1.Principal
-	10, // 5: quorus.v1.UndrainWorkerRequest.principal:type_name -> quorus.v1.Principal
-	1,  // 6: quorus.v1.WorkerAdminService.ListWorkers:input_type -> quorus.v1.ListWorkersRequest
-	3,  // 7: quorus.v1.WorkerAdminService.DrainWorker:input_type -> quorus.v1.DrainWorkerRequest
-	5,  // 8: quorus.v1.WorkerAdminService.UndrainWorker:input_type -> quorus.v1.UndrainWorkerRequest
-	2,  // 9: quorus.v1.WorkerAdminService.ListWorkers:output_type -> quorus.v1.ListWorkersResponse
-	4,  // 10: quorus.v1.WorkerAdminService.DrainWorker:output_type -> quorus.v1.DrainWorkerResponse
-	6,  // 11: quorus.v1.WorkerAdminService.UndrainWorker:output_type -> quorus.v1.UndrainWorkerResponse
-	9,  // [9:12] is the sub-list for method output_type
-	6,  // [6:9] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	0,  // 4: quorus.v1.ListWorkersResponse.absent:type_name -> quorus.v1.WorkerInfo
+	10, // 5: quorus.v1.DrainWorkerRequest.principal:type_name -> quorus.v1.Principal
+	10, // 6: quorus.v1.UndrainWorkerRequest.principal:type_name -> quorus.v1.Principal
+	1,  // 7: quorus.v1.WorkerAdminService.ListWorkers:input_type -> quorus.v1.ListWorkersRequest
+	3,  // 8: quorus.v1.WorkerAdminService.DrainWorker:input_type -> quorus.v1.DrainWorkerRequest
+	5,  // 9: quorus.v1.WorkerAdminService.UndrainWorker:input_type -> quorus.v1.UndrainWorkerRequest
+	2,  // 10: quorus.v1.WorkerAdminService.ListWorkers:output_type -> quorus.v1.ListWorkersResponse
+	4,  // 11: quorus.v1.WorkerAdminService.DrainWorker:output_type -> quorus.v1.DrainWorkerResponse
+	6,  // 12: quorus.v1.WorkerAdminService.UndrainWorker:output_type -> quorus.v1.UndrainWorkerResponse
+	10, // [10:13] is the sub-list for method output_type
+	7,  // [7:10] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_worker_admin_proto_init() }

@@ -3357,7 +3357,7 @@ type GateStep struct {
 	HoldFor *durationpb.Duration `protobuf:"bytes,7,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
 	// What to do if a query returns no data. Default: wait.
 	NoData NoData `protobuf:"varint,8,opt,name=no_data,json=noData,proto3,enum=quorus.v1.NoData" json:"no_data,omitempty"`
-	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Since format 6.
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Not for a guard. Since format 6.
 	Selectors     map[string]string `protobuf:"bytes,9,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -134,6 +134,7 @@ async fn switch(region: &str, waits: bool, globals: &Globals) -> Result<(), Fail
     if !nodes_in(&status, region).any(|node| node.reachable && node.state() == NodeState::Active) {
         return Err(Failure::error(format!("no active node in {region} answers")).hint("see `quorus nodes list`"));
     }
+    term::warn(globals, silent_nodes(&status, region).as_slice());
     let others = status.leader_regions.iter().filter(|other| *other != region).cloned();
     let answer =
         client.set_leader_regions(v1::SetLeaderRegionsRequest { regions: [region.to_owned()].into_iter().chain(others).collect() }).await?;
@@ -168,8 +169,15 @@ async fn until_switched(
             return Ok(status);
         }
         let progress = format!("switching to {region}: {} and {} left", plural(replicas, "replica"), plural(leaderships, "leadership"));
-        wait.report(progress, || moves::obstacles(&status.moves));
+        wait.report(progress, || silent_nodes(&status, region).map_or_else(|| moves::obstacles(&status.moves), |silent| silent + "\n"));
     }
+}
+
+/// Says which nodes of a region don't answer, and what that means for a switch.
+fn silent_nodes(status: &GetClusterStatusResponse, region: &str) -> Option<String> {
+    let silent: Vec<String> = nodes_in(status, region).filter(|node| !node.reachable).map(|node| node.node_id.to_string()).collect();
+    let effect = "the switch may have to wait for them, and the cluster survives fewer losses meanwhile";
+    (!silent.is_empty()).then(|| format!("these nodes of {region} don't answer: {}; {effect}", silent.join(", ")))
 }
 
 /// How many replicas and leaderships still have to move to a region.
@@ -227,11 +235,13 @@ async fn until_idle(client: &Client, globals: &Globals, before: &GetClusterStatu
         }
         was_drained = is_drained;
         let (external, built_in) = (workers(client, "").await?, workers(client, quorus_engine::BUILTIN_QUEUE).await?);
-        let busy: Vec<&WorkerInfo> =
-            external.workers.iter().chain(&built_in.workers).filter(|worker| worker.region == region && worker.in_use > 0).collect();
+        let connected = external.workers.iter().chain(&built_in.workers).filter(|worker| worker.region == region && worker.in_use > 0);
+        // Nobody knows the region of a worker without a stream. It comes back, or its leases end.
+        let busy: Vec<&WorkerInfo> = connected.chain(&built_in.absent).collect();
         let leads = status.shards.iter().filter(|shard| nodes_in(&status, region).any(|node| node.node_id == shard.leader_node)).count();
         // A node that answers, but has not named its workers, may have busy ones.
-        let is_unknown = status.nodes.iter().any(|node| node.reachable && external.missing_nodes.contains(&node.node_id));
+        let is_unknown = status.nodes.iter().any(|node| node.reachable && external.missing_nodes.contains(&node.node_id))
+            || status.shards.iter().any(|shard| shard.leader_node == 0 || built_in.missing_nodes.contains(&shard.leader_node));
         quiet = if is_drained && leads == 0 && busy.is_empty() && !is_unknown { quiet + 1 } else { 0 };
         if quiet == QUIET_ANSWERS {
             return Ok(match loss_of(&status, region).filter(|loss| !loss.survived) {
@@ -241,7 +251,9 @@ async fn until_idle(client: &Client, globals: &Globals, before: &GetClusterStatu
         }
         let slots = busy.iter().map(|worker| worker.in_use as usize).sum();
         let progress = format!("draining {region}: {} and {} left", plural(leads, "leadership"), plural(slots, "busy slot"));
-        let names: String = busy.iter().map(|worker| format!("waits for the attempts of worker {}\n", worker.name)).collect();
+        let state = |worker: &WorkerInfo| if worker.node_id == 0 { ", which is not connected" } else { "" };
+        let names: String =
+            busy.iter().map(|worker| format!("waits for the attempts of worker {}{}\n", worker.name, state(worker))).collect();
         wait.report(progress, || if names.is_empty() { moves::obstacles([]) } else { names });
     }
 }

@@ -75,8 +75,8 @@ var mistakes = []struct{ name, right, wrong, finder string }{
 	},
 	{
 		"outcomes are not sent again",
-		"t.report(t.held[lease])",
-		"if !PLANTED { RIGHT }",
+		"t.report(h)\n\t\t\tcontinue",
+		"if !PLANTED { t.report(h) }; continue",
 		"an outcome is sent again on each session until it is acknowledged",
 	},
 }

@@ -40,7 +40,7 @@ impl QueueService for Api {
             let known = queues.entry(status.queue.clone()).or_insert_with(|| empty(&status.queue));
             add(known, status);
         }
-        let (workers, _) = worker_admin::all(&self.context, &request_context).await;
+        let (workers, ..) = worker_admin::all(&self.context, &request_context).await;
         for worker in &workers {
             for queue in worker.queues.iter().filter(|queue| only.is_none_or(|only| only == queue.as_str())) {
                 let status = queues.entry(queue.clone()).or_insert_with(|| empty(queue));

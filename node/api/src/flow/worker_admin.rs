@@ -1,6 +1,8 @@
 //! The service for workers of the whole cluster. Each node reports the workers that are connected
 //! to it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
@@ -20,7 +22,9 @@ impl WorkerAdminService for Api {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.read()?;
-        let (mut workers, missing_nodes) = all(&self.context, &request_context).await;
+        let (mut workers, missing_nodes, mut absent) = all(&self.context, &request_context).await;
+        let connected: BTreeSet<_> = workers.iter().map(|worker| (&worker.name, &worker.incarnation)).collect();
+        absent.retain(|worker| !connected.contains(&(&worker.name, &worker.incarnation)));
         // The workers inside of the nodes are listed only if the request names their queue.
         let built_in = |worker: &v1::WorkerInfo| worker.queues.iter().any(|queue| queue == executors::QUEUE);
         workers.retain(|worker| if message.queue.is_empty() { !built_in(worker) } else { worker.queues.contains(&message.queue) });
@@ -35,7 +39,7 @@ impl WorkerAdminService for Api {
         workers.sort_by(|a, b| (&a.name, a.node_id).cmp(&(&b.name, b.node_id)));
         // Only the node that the client called shortens the list.
         let left_out = if request_context.forwarded { 0 } else { request_context.size_limit()?.cut(&mut workers) };
-        Ok(Response::new(v1::ListWorkersResponse { workers, missing_nodes, left_out }))
+        Ok(Response::new(v1::ListWorkersResponse { workers, missing_nodes, left_out, absent }))
     }
 
     async fn drain_worker(&self, request: Request<v1::DrainWorkerRequest>) -> Reply<v1::DrainWorkerResponse> {
@@ -70,17 +74,27 @@ impl Api {
     }
 }
 
-/// Returns all connected workers, and the nodes that did not answer. If another node asks, only the
-/// workers of this node are returned.
-pub(crate) async fn all(context: &ServiceContext, request_context: &RequestContext) -> (Vec<v1::WorkerInfo>, Vec<u64>) {
+/// Returns all connected workers, the nodes that did not answer, and the holders of leases that may not be among those workers. If
+/// another node asks, only what this node knows is returned.
+pub(crate) async fn all(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+) -> (Vec<v1::WorkerInfo>, Vec<u64>, Vec<v1::WorkerInfo>) {
     let mut workers = here(context);
+    let leased = context.dispatcher.leased_slots().into_iter();
+    let mut holders: BTreeMap<_, _> =
+        leased.map(|(worker, slots)| ((worker.name, shown_incarnation(&worker.incarnation)), slots)).collect();
     let (answers, missing) = fan_out::ask_others(context, request_context, |channel| {
         let request = request_context.forward(v1::ListWorkersRequest::default());
         async move { WorkerAdminServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).list_workers(request).await }
     })
     .await;
-    workers.extend(answers.into_iter().flat_map(|answer| answer.workers));
-    (workers, missing)
+    for answer in answers {
+        workers.extend(answer.workers);
+        answer.absent.into_iter().for_each(|worker| *holders.entry((worker.name, worker.incarnation)).or_default() += worker.in_use);
+    }
+    let holder = |((name, incarnation), in_use)| v1::WorkerInfo { name, incarnation, in_use, ..v1::WorkerInfo::default() };
+    (workers, missing, holders.into_iter().map(holder).collect())
 }
 
 /// A digest of the incarnation, which still distinguishes processes. The incarnation itself must stay secret: a

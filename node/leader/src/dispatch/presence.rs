@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorus_engine::{RunUid, StepId};
+use quorus_engine::{RunUid, StepId, WorkerId};
 use quorus_node_state::{limits::LimitRefs, system::FlowState};
 use tokio::time::Instant;
 
@@ -75,6 +75,18 @@ impl Dispatcher {
     /// The limits for whose permits a step's task waits. `None` if it waits for none.
     pub fn awaited_limits(&self, uid: RunUid, step: &StepId) -> Option<LimitRefs> {
         self.inner.tables.lock().waiting.awaited_limits(uid, step).cloned()
+    }
+
+    /// The slots that the leases of each worker take, in the shards that this node leads.
+    pub fn leased_slots(&self) -> BTreeMap<WorkerId, u32> {
+        let mut slots = BTreeMap::<WorkerId, u32>::new();
+        for lease in self.inner.tables.lock().leases.all() {
+            match slots.get_mut(&lease.worker) {
+                Some(sum) => *sum += lease.name.slots,
+                None => drop(slots.insert(lease.worker.clone(), lease.name.slots)),
+            }
+        }
+        slots
     }
 
     /// Tells whether the worker that executes a step is missing. `None` if it is connected and not

@@ -17,6 +17,9 @@ pub fn work_stop(status: &GetClusterStatusResponse) -> Option<WorkStop> {
     let stop = |what: String, remedy: &str| Some(WorkStop { what, remedies: vec![remedy.to_owned()] });
     if status.nodes_awaited > 0 {
         let there = status.nodes.iter().filter(|node| node.state() != NodeState::Removing).count();
+        if u32::try_from(there).is_ok_and(|there| there >= status.nodes_awaited) {
+            return stop("No work can begin yet: the nodes of the new cluster are being registered".to_owned(), "Wait a moment");
+        }
         let what = format!("No work can begin: only {there} of the {} nodes of the new cluster are there", status.nodes_awaited);
         return stop(what, "Start the other nodes with `--join`");
     }

@@ -220,6 +220,36 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_attempts_of_a_worker_behind_a_dead_node_keep_a_drain_waiting() {
+    let mut cluster = Cluster::start_in_regions(&["eu", "us", "ap"], &[]).await;
+    says(&cluster, "regions switch us").await.unwrap();
+    let (client, record, ends) = (cluster.client_of(2), Record::default(), Arc::new(Semaphore::new(0)));
+    let waits = ends.clone();
+    let _working = work_as(Worker::builder(cluster.endpoints()[..1].to_vec()).name("alone"), 1, &record, move |_| {
+        let waits = waits.clone();
+        async move {
+            drop(waits.acquire().await);
+            Ok(Output::from(serde_json::json!(1)))
+        }
+    });
+    start(&client, "one", "long", apply(&client, &chain("one", 1)).await).await;
+    eventually("the task has begun", || async { record.attempts().first().map(drop) }).await;
+    assert_eq!(client.list_workers(v1::ListWorkersRequest::default()).await.unwrap().absent, []);
+
+    cluster.kill(1);
+    let mut drain = quorus(&cluster);
+    drain.args(["regions", "drain", "eu", "--timeout", "8s"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output = tokio::process::Command::from(drain).output().await.unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("1 busy slot left"), "{said}");
+
+    cluster.restart(1);
+    ends.add_permits(1);
+    assert!(says(&cluster, "regions drain eu").await.unwrap().contains("eu is drained"));
+    assert_eq!(end(&client, "long").await.status(), RunStatus::Succeeded);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tasks_stay_in_the_region_of_their_leader_while_it_has_room_and_leave_a_drained_one() {
     let mut cluster = Cluster::start_in_regions(&["eu", "us", "ap"], &[]).await;
     says(&cluster, "regions switch eu").await.unwrap();

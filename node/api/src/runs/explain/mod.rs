@@ -304,7 +304,10 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     if fitting.is_empty() {
         let labels: Vec<_> = sub_queue.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
         if queue == quorus_engine::BUILTIN_QUEUE {
-            return format!("a node with the labels {}: none that can be reached has them, see `quorus nodes list`", labels.join(", "));
+            return format!(
+                "a node with the labels {}: none has them, or all that do are drained or silent; see `quorus nodes list` and `quorus regions list`",
+                labels.join(", ")
+            );
         }
         return format!("a worker for queue {queue:?} with the labels {}: none of the {of_type} that {fit} has them", labels.join(", "));
     }

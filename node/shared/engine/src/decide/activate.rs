@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use super::{Decider, End, permanent, task::schedule::GenerationStart};
 use crate::{
     EvaluationError, EventKind, Failure, Millis, Payload, Phase, PlannedFail, PlannedKind, PlannedTask, PlannedTemplate, PlannedWait,
-    RunOn, SkipCause, StepStatus, Timestamp,
+    Route, RunOn, SkipCause, StepStatus, Timestamp,
     expr::{format_timestamp, parse_millis, parse_timestamp},
     failure_type,
-    run::{Instance, States, Verdict, verdict},
+    run::{Instance, States, Verdict, WithoutWriteOnly, verdict},
 };
 
 impl<'d> Decider<'_, 'd, '_> {
@@ -151,16 +151,27 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Evaluates what a task keeps for all its attempts, and lets the policies judge that.
     fn begin_task(&mut self, instance: &Instance<'d>, task: &PlannedTask) -> Result<GenerationStart, Failure> {
         let input = self.input(instance, task)?;
-        let route = task.route.as_ref().map(|route| {
-            let view = self.draft.view(instance);
-            route.evaluate(
-                |field| field.template.render(&view).map_err(|error| error.into_failure(&field.path)),
-                |message| permanent(failure_type::EXPRESSION, &message),
-            )
-        });
-        let route = route.transpose()?.map(Box::new);
+        let route = self.route(instance, task)?;
         self.judge(instance, input.as_ref(), route.as_deref())?;
         Ok(GenerationStart { input, route, step_deadline: None })
+    }
+
+    fn route(&self, instance: &Instance<'d>, task: &PlannedTask) -> Result<Option<Box<Route>>, Failure> {
+        let Some(planned) = &task.route else { return Ok(None) };
+        let has_write_only = self.draft.run.plan().input_schema.as_ref().is_some_and(crate::has_write_only);
+        let refuse = |message: String| permanent(failure_type::EXPRESSION, &message);
+        let route = planned.evaluate(
+            |field| {
+                let value = field.template.render(&self.draft.view(instance)).map_err(|error| error.into_failure(&field.path))?;
+                // Everybody who may see a run sees its queues and selectors.
+                if has_write_only && field.template.render(&WithoutWriteOnly(self.draft.view(instance))).ok().as_ref() != Some(&value) {
+                    return Err(refuse(format!("{}: the value depends on a part of the input with `writeOnly`", field.path)));
+                }
+                Ok(value)
+            },
+            refuse,
+        )?;
+        Ok(Some(Box::new(route)))
     }
 
     fn input(&self, instance: &Instance<'d>, task: &PlannedTask) -> Result<Option<Payload>, Failure> {

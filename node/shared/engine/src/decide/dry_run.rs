@@ -74,10 +74,13 @@ impl<'d> Decider<'_, 'd, '_> {
             *hold_for = 0.into();
             return Some(GenerationStart { input: Some(Payload::json(&with)), ..first });
         }
-        let would = match task.builtin {
+        let mut would = match task.builtin {
             Some(builtin) => json!({"kind": builtin.kind(), "with": with}),
             None => json!({"kind": "task", "type": task.task_type, "queue": task.queue_of_pool(0, first.route.as_deref()), "with": with}),
         };
+        if !task.selectors.is_empty() {
+            would["selectors"] = json!(task.selectors(first.route.as_deref()));
+        }
         self.skip_in_dry_run(instance, Some(would));
         None
     }

@@ -154,6 +154,10 @@ impl Compiler<'_> {
                     self.error(at.path, "missing-gate", message, "give it `gate: {prometheus: ..., condition: ...}`");
                     return Compiled { condition: None, timeout: None, kind: None };
                 };
+                if !gate.selectors.is_empty() {
+                    let message = "a guard takes no `selectors`: without such a node, the steps would go on unguarded";
+                    self.error(format!("{}.gate.selectors", at.path), "field-not-allowed", message, "remove them");
+                }
                 let with = self.gate(&at, "gate", gate, Some(guard.breach_for));
                 let around = AttemptFields { timeout: Some(GUARD), ..AttemptFields::default() };
                 Compiled {

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::Problem;
 use super::check_names::word;
 use super::expressions::{Compiler, ExpressionPosition};
-use crate::expr::Template;
+use crate::{ENCRYPTED_MARKER, expr::Template};
 
 /// Maximum length of a selector. Labels of workers have the same limit.
 const SELECTOR_CHARS_MAX: usize = 256;
@@ -18,6 +19,13 @@ pub struct Route {
     pub queues: Vec<String>,
     /// Labels that the worker or the node must have.
     pub selectors: BTreeMap<String, String>,
+}
+
+impl Route {
+    /// Selectors as people write them on a command line.
+    pub(crate) fn text(selectors: &BTreeMap<String, String>) -> String {
+        selectors.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
+    }
 }
 
 /// The templates of a [`Route`], of which at least one has an expression.
@@ -39,6 +47,9 @@ impl PlannedRoute {
     pub(crate) fn evaluate<E>(&self, render: impl Fn(&Field) -> Result<Value, E>, refuse: impl Fn(String) -> E) -> Result<Route, E> {
         let text = |field: &Field, mistake: fn(&str) -> Option<String>| {
             let text = match render(field)? {
+                Value::String(text) if text.contains(ENCRYPTED_MARKER) => {
+                    return Err(refuse(format!("{}: the value is encrypted, and nodes can't read it", field.path)));
+                }
                 Value::String(text) => text,
                 value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
                 Value::Null => return Err(refuse(format!("{}: the value is null, but must be a text", field.path))),
@@ -101,6 +112,15 @@ impl Compiler<'_> {
     ) -> Option<Box<PlannedRoute>> {
         let path = |name: &str| format!("{kind}.selectors.{name}");
         for (name, value) in selectors {
+            // Tasks of older workflows may have such a name, so it is no error.
+            if is_computed(name) {
+                let problem = Problem::error(
+                    format!("{}.{}", at.path, path(name)),
+                    "expression-not-allowed",
+                    "only the value of a selector is computed, not its name",
+                );
+                self.problems.push(problem.as_warning());
+            }
             if !is_label(name) || !(is_computed(value) || is_label(value)) {
                 let hint = format!("printable text, 1 to {SELECTOR_CHARS_MAX} characters");
                 self.error(format!("{}.{}", at.path, path(name)), "invalid-selector", "this can't be a label of a worker", &hint);

@@ -32,6 +32,7 @@ pub(crate) use joins::{Verdict, verdict};
 pub use keys::KeySeed;
 pub use names::{DeadLetterCause, KindName, RoleName};
 pub use owed::Owed;
+pub(crate) use search::WithoutWriteOnly;
 pub use sizes::{OPEN_BYTES_MAX, OPEN_ENTRIES_MAX, open_bytes};
 pub use state::{Progress, Run};
 pub(crate) use states::States;

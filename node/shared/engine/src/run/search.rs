@@ -61,7 +61,7 @@ impl Draft<'_> {
 }
 
 /// Hides the `writeOnly` parts of the input. A search would let people guess them.
-struct WithoutWriteOnly<'v, 'd>(View<'v, 'd>);
+pub(crate) struct WithoutWriteOnly<'v, 'd>(pub(crate) View<'v, 'd>);
 
 impl Scope for WithoutWriteOnly<'_, '_> {
     fn document(&self, root: Root) -> Document {

@@ -53,12 +53,26 @@ fn a_value_that_is_no_queue_or_label_fails_the_step_without_an_attempt() {
         (json!({"q": ["a"], "r": "eu"}), "task.queue: the value is not a plain text"),
         (json!({"q": "a", "r": null}), "task.selectors.region: the value is null"),
         (json!({"q": "a", "r": ""}), "task.selectors.region: the value can't be a label"),
+        (json!({"q": "a", "r": format!("{}k1:x}}}}", crate::ENCRYPTED_MARKER)}), "encrypted"),
         (json!({"q": "a"}), "task.selectors.region"),
     ] {
         let world = started(task("${input.q}", "${input.r}"), &input);
         let (state, failure) = (world.state("a"), world.state("a").failure.clone().unwrap());
         assert!(failure.message.contains(said) && failure.nothing_done, "{input}: {failure:?}");
         assert_eq!((state.status, state.attempt, failure.kind.as_str()), (StepStatus::Failed, 0, failure_type::EXPRESSION));
+    }
+}
+
+#[test]
+fn a_write_only_input_does_not_decide_a_queue() {
+    let input_schema = Some(json!({"type": "object", "properties": {"token": {"writeOnly": true}, "q": {}}}));
+    for (queue, status) in
+        [("${input.q}", StepStatus::Queued), ("${input.token}", StepStatus::Failed), ("${input.token == 't'}", StepStatus::Failed)]
+    {
+        let definition = Definition { input_schema: input_schema.clone(), ..workflow(task(queue, "eu")) };
+        let mut world = World::of(&definition, &json!({"token": "t", "q": "a"}));
+        world.start();
+        assert_eq!(world.state("a").status, status, "{queue}");
     }
 }
 

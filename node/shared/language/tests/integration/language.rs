@@ -306,3 +306,16 @@ fn what_older_nodes_refuse_in_a_request_waits_for_format_4() {
     assert_eq!(needs(&format!("{gate}, {reader}")).unwrap(), "`output.warnings`");
     assert_eq!(needs(&format!("{{id: a, task: {{type: lint}}}}, {reader}")), None, "the output of a task could always have this member");
 }
+
+#[test]
+fn a_guard_is_not_bound_to_nodes_that_may_be_missing() {
+    let text = workflow(
+        "
+  steps:
+    - id: g
+      group:
+        guard: {gate: {prometheus: {url: 'http://h', query: up}, condition: value > 0, selectors: {region: eu}}}
+        steps: [{id: a, set: 1}]",
+    );
+    assert!(load(&text, "x.yaml").unwrap_err()[0].message.contains("a guard takes no `selectors`"));
+}

@@ -3,7 +3,7 @@
 
 use super::schedule::GenerationStart;
 use crate::{
-    EventKind, Failure, Rejection, StepId, StepStatus, Timestamp,
+    EventKind, Failure, Rejection, Route, StepId, StepStatus, Timestamp,
     decide::{Decider, reserved},
     failure_type,
     run::{Instance, States},
@@ -36,7 +36,10 @@ impl<'d> Decider<'_, 'd, '_> {
             self.push(EventKind::PoolChanged { step: instance.id.clone(), pool });
             return self.schedule(instance, task, GenerationStart::default());
         }
-        let message = format!("no worker took the task from queue `{}` in time", state.queue);
+        let mut message = format!("no worker took the task from queue `{}` in time", state.queue);
+        if !task.selectors.is_empty() {
+            message += &format!("; it needs the labels {}", Route::text(task.selectors(state.route.as_deref())));
+        }
         let failure = reserved(failure_type::SCHEDULE_TIMEOUT, message);
         self.fail_step(instance, Failure { non_retryable: true, nothing_done: true, ..failure });
     }
