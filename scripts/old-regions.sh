@@ -48,7 +48,7 @@ check() { # check NODES REGIONS LEADER_REGIONS SURVIVED LOST WORKLOAD_REGION
     quorus-chaos fault region-lost --target "stage:$stage" --region "$5" --allow-majority --for 10m >/dev/null
     quorus apply --file "$folder/one.yaml" --yes >/dev/null
     # These runs are in different groups.
-    for run in $(seq 12); do quorus start one --id "run-$run" --wait --timeout 60s >/dev/null; done
+    for run in $(seq 12); do quorus start one --id "run-$run" --wait --quiet --timeout 60s >/dev/null; done
     quorus-chaos cluster down --dir "$stage" >/dev/null
     rm -rf "$stage"
     echo "old-regions: $2 works without $5"

@@ -45,7 +45,7 @@ impl Activity for Routes {
 
     fn add_to(&self, world: &World, evidence: &mut Evidence) -> anyhow::Result<()> {
         for entry in evidence.ledger.iter().filter(|entry| entry.run_id.starts_with(&format!("{WORKFLOW}-"))) {
-            let region = world.scene.region_of(&entry.worker).unwrap_or_default();
+            let region = world.scene.region_of(entry.worker.split('/').next().unwrap_or_default()).unwrap_or_default();
             if !entry.run_id.starts_with(&format!("{WORKFLOW}-{region}-")) {
                 world.story.find(format!("regions: {} in `{region}` has executed a task of {}", entry.worker, entry.run_id));
             }
