@@ -40,7 +40,8 @@ def example(language):
 class Proxy:
     """A running proxy. `edit` changes the configuration of the manual."""
 
-    def __init__(self, stack, folder, kind, tls, cluster, upstreams=None, edit=str):
+    def __init__(self, stack, folder, kind, tls, cluster, upstreams=None, edit=str, ends_streams=True):
+        self.ends_streams = ends_streams
         self.kind, self.tls, self.folder, self.cluster = kind, tls, folder, cluster
         self.upstreams = upstreams or [node["grpc"] for node in cluster.nodes.values()]
         folder.mkdir()
@@ -87,7 +88,8 @@ class Proxy:
                 upstream = re.search(r"upstream.*?}", text, re.DOTALL)[0]
                 text = f"stream {{ {upstream} server {{ listen 443; proxy_pass quorus; }} }}"
             # A reload ends the old streams, as that of an ingress controller does.
-            head = "load_module /usr/lib/nginx/modules/ngx_stream_module.so; worker_shutdown_timeout 1s; events {}"
+            head = "load_module /usr/lib/nginx/modules/ngx_stream_module.so; events {}"
+            head += " worker_shutdown_timeout 1s;" * self.ends_streams
             text = f"{head} daemon off; pid nginx.pid; {text}".replace("listen 443", f"listen {self.address}")
         else:
             if self.tls != "ended":
@@ -184,6 +186,40 @@ def test_each_client_gets_the_result_of_a_long_step_although_its_node_is_killed(
     ends = {name: (client.wait(), client.out.read_text() + client.err.read_text()) for name, client in wait.clients.items()}
     assert {name: end for name, end in ends.items() if end[0] != 0 or "succeeded" not in end[1].lower()} == {}
     assert wait.notes.read_text().splitlines() == ["begin 1"] * len(ends)
+
+
+def test_the_command_line_waits_for_the_output_of_a_run_that_has_ended(request, stack, tmp_path, cluster):
+    def refusing(text):
+        return text.replace("location / {", "location = /quorus.v1.RunService/GetRun { return 503; } location / {")
+
+    proxy = Proxy(stack, tmp_path / "proxy", "nginx", "plain", cluster, edit=refusing)
+    cluster.quorus("start", "echo-a", "--id", "ended", "--input", "7")
+    proxy.spawn(stack, "worker", *chosen_libraries(request.config)[0].command, "worker", "--queue", "a")
+    wait = proxy.spawn(stack, "wait", QUORUS, "runs", "wait", "ended")
+    # Longer than the time limit of one call.
+    time.sleep(20)
+    proxy.reload()
+    assert (wait.wait(), wait.out.read_text()) == (0, "7\n"), wait.err.read_text()
+
+
+def test_watches_leave_a_frozen_node_behind_nginx(request, stack, tmp_path):
+    def first_node_first(text):
+        text = text.replace("node-2:7401", "node-2:7401 backup").replace("node-3:7401", "node-3:7401 backup")
+        return text.replace("location / {", "grpc_read_timeout 1h; location / {")
+
+    cluster = start_cluster(stack, tmp_path / "cluster", secure=False)
+    proxy = Proxy(stack, tmp_path / "proxy", "nginx", "plain", cluster, edit=first_node_first, ends_streams=False)
+    cluster.quorus("start", "echo-a", "--id", "watched", "--input", "7")
+    libraries = chosen_libraries(request.config)
+    watches = [proxy.spawn(stack, library.name, *library.command, "watch", "watched") for library in libraries]
+    for watch in watches:
+        until("the watch has shown an event", watch.out.read_text, watch)
+    cluster.send(1, signal.SIGSTOP)
+    stack.callback(cluster.send, 1, signal.SIGCONT)
+    proxy.reload(lambda text: text.replace("node-1:7401", "node-1:7401 down"))
+    proxy.spawn(stack, "worker", *libraries[0].command, "worker", "--queue", "a")
+    for watch in watches:
+        assert watch.wait() == 0, watch.err.read_text()
 
 
 @pytest.mark.parametrize("status", [429, 502, 503])

@@ -356,6 +356,9 @@ pub(crate) fn sources(status: &Status) -> impl Iterator<Item = &(dyn StdError + 
 /// Adds the last error in the chain of sources to the message. The transport's own message is only
 /// "tcp connect error", without the cause.
 fn message(status: &Status) -> String {
+    if let Some(http) = http_status(status).filter(|http| *http != 200) {
+        return format!("a proxy or another server has answered with HTTP {http} in place of a node; see its rules and its log");
+    }
     match sources(status).last().map(|error| error.to_string()) {
         Some(deepest) if !status.message().contains(&deepest) => format!("{}: {deepest}", status.message()),
         _ if status.message().is_empty() => status.code().description().to_owned(),

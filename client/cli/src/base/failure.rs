@@ -207,6 +207,12 @@ fn no_connection(message: &str) -> &'static str {
         "nodes have another port for gRPC, by default 7401; name it with --endpoints"
     } else if has("InvalidContentType") {
         "the node does not encrypt connections: write http:// in --endpoints; `quorus trust status` shows what the cluster does"
+    } else if has("a proxy has answered") {
+        "the proxy reaches no node, or refuses the request; its log says why"
+    } else if has("ProtocolVersion") {
+        "the other side does not offer TLS 1.3; turn it on in the proxy"
+    } else if has("frame with invalid size") {
+        "the other side does not speak gRPC without encryption; if it has TLS, write https:// in --endpoints"
     } else {
         "is a node running there? Start one with `quorusd dev`, or name others with --endpoints"
     }
@@ -221,7 +227,7 @@ fn not_trusted(message: &str) -> &'static str {
         "write a name in --endpoints that the certificate has"
     } else {
         "--ca-file or --ca-hash is that of another cluster, or of a root that was replaced; each node has the current one in its data \
-         folder, as trust/ca.pem"
+         folder, as trust/ca.pem. A proxy that ends TLS has an authority of its own"
     }
 }
 

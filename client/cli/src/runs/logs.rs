@@ -38,11 +38,29 @@ pub(crate) struct Args {
     children: bool,
 }
 
-/// For each attempt of a run on a node, the position after the last shown line.
-type Shown = BTreeMap<(String, String, u32, u64), u32>;
+/// What was shown of each attempt of a run.
+type Shown = BTreeMap<(String, String, u32), OfAttempt>;
+
+#[derive(Default)]
+struct OfAttempt {
+    /// For each node, the position after its last shown line. The lines of an attempt on one node only get longer.
+    next: BTreeMap<u64, u32>,
+    /// The position and the time of each line. A worker that changes its node may send lines to both.
+    lines: BTreeSet<(u32, i64)>,
+}
+
+impl OfAttempt {
+    /// Notes a line. Returns false if it was shown before.
+    fn add(&mut self, line: &v1::StepLogLine) -> bool {
+        let next = self.next.entry(line.node).or_default();
+        let is_new = line.position >= *next;
+        *next = (*next).max(line.position + 1);
+        is_new && (self.lines.insert((line.position, line.time_ms)) || line.stream == "gap")
+    }
+}
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
-    let client = client::connect(globals)?;
+    let mut client = client::connect(globals)?;
     let (mut shown, mut is_first_look) = (Shown::new(), true);
     // Children that had ended when their lines were read.
     let mut complete = BTreeSet::new();
@@ -70,7 +88,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
                 lines.drain(..lines.len().saturating_sub(tail));
             }
         }
-        is_first_look = false;
+        // The cluster is there, so an outage need not end the command.
+        if std::mem::take(&mut is_first_look) && args.follow && globals.timeout.is_none() {
+            client = client::connect(&Globals { timeout: Some(super::watch::PATIENCE), ..globals.clone() })?;
+        }
         let values = || of_runs.iter().flat_map(|(run, lines)| lines.iter().map(|line| value(line, args.children.then_some(&run.run_id))));
         if !args.follow && globals.output != Format::Table {
             let mut all = render::value(&answer);
@@ -115,14 +136,10 @@ async fn new_lines(client: &Client, run: &v1::Run, args: &Args, shown: &mut Show
     let mut answer = client.get_run_logs(request).await?;
     // Nodes of older versions send the lines of all attempts.
     answer.lines.retain(|line| args.attempt.is_none_or(|attempt| attempt == line.attempt));
-    // The lines of an attempt on one node only get longer. So the position of the last shown
-    // line tells which ones are new.
-    let attempt = |line: &v1::StepLogLine| (run.run_uid.clone(), line.step.clone(), line.attempt, line.node);
-    answer.lines.retain(|line| line.position >= shown.get(&attempt(line)).copied().unwrap_or(0));
-    for line in &answer.lines {
-        let next = shown.entry(attempt(line)).or_default();
-        *next = (*next).max(line.position + 1);
-    }
+    // A silent node may have the lines of a gap. If it stays silent, a remark at the end says that they are missing.
+    let hides_gaps = args.follow && !answer.missing_nodes.is_empty();
+    answer.lines.retain(|line| !(hides_gaps && line.stream == "gap"));
+    answer.lines.retain(|line| shown.entry((run.run_uid.clone(), line.step.clone(), line.attempt)).or_default().add(line));
     Ok(answer)
 }
 
@@ -180,6 +197,14 @@ fn text(line: &v1::StepLogLine, with_step: bool, with_attempt: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_that_two_nodes_have_is_shown_once() {
+        let mut shown = OfAttempt::default();
+        let mut add = |node, position, time_ms| shown.add(&v1::StepLogLine { node, position, time_ms, ..Default::default() });
+        // The last line is of a worker that does not number its lines.
+        assert_eq!([add(1, 0, 7), add(1, 0, 7), add(2, 0, 7), add(2, 1, 7), add(3, 0, 9)], [true, false, false, true, true]);
+    }
 
     fn shown(step: &str, attempt: Option<u32>, lines: &[(&str, u32, &str)]) -> String {
         let line = |(step, attempt, text): &(&str, u32, &str)| v1::StepLogLine {

@@ -27,7 +27,7 @@ use crate::{
 
 /// The watch fails after this time without an answer from any node. It is long, so that a watch
 /// survives an upgrade of the cluster or restarts of machines.
-const PATIENCE: Duration = Duration::from_secs(600);
+pub(super) const PATIENCE: Duration = Duration::from_secs(600);
 
 /// If nothing happens for this time, queued steps may wait for a worker that nobody has started.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -88,7 +88,18 @@ async fn until_end(
     show: Show,
 ) -> Result<Run, Failure> {
     let last = show_events(globals, show, async || watch.next().await, || obstacles(client, explain)).await?;
-    Ok(client.whole_run(last).await)
+    Ok(patiently(async || client.try_whole_run(&last).await).await?)
+}
+
+/// Repeats a call while no node answers, for as long as a watch would.
+async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+    let began = tokio::time::Instant::now();
+    loop {
+        match call().await {
+            Err(Error::Unavailable { .. } | Error::TimedOut { .. }) if began.elapsed() < PATIENCE => sleep(Duration::from_secs(1)).await,
+            result => return result,
+        }
+    }
 }
 
 /// Shows events until `next` returns `None`, and returns the last state of the run. After a silence, shows what `explain`

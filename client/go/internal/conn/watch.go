@@ -16,6 +16,9 @@ import (
 // a node that closes each stream would get no rest.
 const Settled = 2 * time.Second
 
+// maxQuiet is how long a stream may bring nothing. Nodes send a part in 20 s, and a proxy keeps the stream of a frozen node open.
+const maxQuiet = 30 * time.Second
+
 // IsFinal reports whether a run with this status has ended.
 func IsFinal(status quorusv1.RunStatus) bool {
 	return status >= quorusv1.RunStatus_RUN_STATUS_SUCCEEDED && status <= quorusv1.RunStatus_RUN_STATUS_TERMINATED
@@ -68,9 +71,13 @@ func (t *tries) watch(request *quorusv1.WatchRunRequest, yield func(*quorusv1.Wa
 		return err
 	}
 	defer t.guard(ctx, leave, watchSilenceTime)()
-	for openedAt := time.Now(); ; {
+	quiet := time.AfterFunc(maxQuiet, func() { leave(Broken("the stream has fallen silent")) })
+	// The first part may be large, and has no time limit.
+	quiet.Stop()
+	for openedAt := time.Now(); ; quiet.Reset(maxQuiet) {
 		item := &quorusv1.WatchRunResponse{}
-		if err := stream.Receive(item); err != nil {
+		err := stream.Receive(item)
+		if quiet.Stop(); err != nil {
 			if time.Since(openedAt) >= Settled {
 				t.answered(true)
 			}

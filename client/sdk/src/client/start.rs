@@ -95,6 +95,6 @@ impl StartedRun<'_> {
         }
         let run = client.decrypted(run.clone());
         let is_complete = *summary_only || (run.references == 0 && run.more_steps.is_empty());
-        Ok(if is_complete { run } else { Box::pin(client.whole_run(run)).await })
+        if is_complete { Ok(run) } else { Box::pin(client.try_whole_run(&run)).await }
     }
 }

@@ -6,11 +6,15 @@
 
 use quorus_proto::v1::{GetRunRequest, Run, RunStatus, WatchRunRequest, WatchRunResponse};
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Streaming, metadata::AsciiMetadataValue};
 
 use super::{Client, call::no_answer_error, fill, leaders::AboutRun, methods::runs};
 use crate::{ApiError, Error, backoff::Rotation, credential::CREDENTIAL_METADATA, error::Advice, nodes::View};
+
+/// A stream without a message for this long is opened again. Nodes send one in 20 s, and a proxy keeps the stream of a frozen
+/// node open.
+const QUIET_MAX: Duration = Duration::from_secs(30);
 
 /// A run that is being watched. See [`Client::watch_run`].
 #[derive(Debug)]
@@ -18,6 +22,8 @@ pub struct RunWatch {
     client: Client,
     request: WatchRunRequest,
     stream: Option<Streaming<WatchRunResponse>>,
+    /// When the stream has brought its last message. The first one may be large, and has no time limit.
+    heard_at: Option<Instant>,
     /// The nodes that `rotation` goes through.
     view: Arc<View>,
     rotation: Rotation,
@@ -47,17 +53,36 @@ impl Client {
         request.keep_alive = true;
         let view = self.inner.nodes.view();
         let (rotation, patience) = (self.rotation(&view), self.options().timeout);
-        RunWatch { client: self.clone(), request, stream: None, view, rotation, patience, outage: None, credential: None, ended: false }
+        RunWatch {
+            client: self.clone(),
+            request,
+            stream: None,
+            heard_at: None,
+            view,
+            rotation,
+            patience,
+            outage: None,
+            credential: None,
+            ended: false,
+        }
     }
 
     /// Returns a run with its steps and values, which a watch does not show. If the run can't be
     /// read, returns `seen`.
     pub async fn whole_run(&self, seen: Run) -> Run {
-        let request = GetRunRequest { namespace: seen.namespace.clone(), run_id: seen.run_id.clone(), ..Default::default() };
-        match self.get_run(request).await {
-            // The id may belong to another run by now.
-            Ok(whole) if whole.run_uid == seen.run_uid => whole,
-            _ => seen,
+        self.try_whole_run(&seen).await.unwrap_or(seen)
+    }
+
+    /// Like [`Client::whole_run`], but it fails if no node answers. So a missing output means that the run has none, or was
+    /// removed.
+    pub async fn try_whole_run(&self, seen: &Run) -> Result<Run, Error> {
+        let (namespace, run_id, run_uid) = (seen.namespace.clone(), seen.run_id.clone(), seen.run_uid.clone());
+        match self.get_run(GetRunRequest { namespace, run_id, run_uid, ..Default::default() }).await {
+            Ok(whole) if whole.run_uid == seen.run_uid => Ok(whole),
+            // The run was removed, and its id may belong to another one by now.
+            Ok(_) => Ok(seen.clone()),
+            Err(Error::Api(refusal)) if !refusal.reason.is_empty() => Ok(seen.clone()),
+            Err(error) => Err(error),
         }
     }
 
@@ -81,7 +106,7 @@ impl Client {
         let run = self.decrypted(last.ok_or(Error::Incomplete("run"))?);
         // Nodes of the first versions don't send the whole run, and a large one does not fit into a message.
         let is_complete = is_whole && run.references == 0 && run.more_steps.is_empty();
-        Ok(if is_complete || !whole_run { run } else { self.whole_run(run).await })
+        if is_complete || !whole_run { Ok(run) } else { self.try_whole_run(&run).await }
     }
 }
 
@@ -107,8 +132,13 @@ impl RunWatch {
                 self.open().await?;
                 continue;
             };
-            match stream.message().await {
+            let received = match self.heard_at {
+                Some(at) => timeout_at(at + QUIET_MAX, stream.message()).await,
+                None => Ok(stream.message().await),
+            };
+            match received.unwrap_or_else(|_| Err(tonic::Status::unavailable("the stream has fallen silent"))) {
                 Ok(Some(item)) => {
+                    self.heard_at = Some(Instant::now());
                     if let Some(item) = self.accept(item)? {
                         return Ok(Some(item));
                     }
@@ -171,7 +201,7 @@ impl RunWatch {
                 if leader.is_none() {
                     self.client.note_answer_of(&view, index);
                 }
-                self.stream = Some(response.into_inner());
+                (self.stream, self.heard_at) = (Some(response.into_inner()), None);
                 Ok(())
             }
             Ok(Ok(Err(status))) => self.lost(ApiError::from(status)).await,

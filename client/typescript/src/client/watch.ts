@@ -10,6 +10,8 @@ import type { WatchRunResponse } from "../gen/quorus/v1/run_pb.js";
 const FINAL = new Set([RunStatus.SUCCEEDED, RunStatus.FAILED, RunStatus.CANCELLED, RunStatus.TERMINATED]);
 /** A stream that stayed open for this long counts as an answer, even if the run had no news. */
 const SETTLED_MS = 2000;
+/** Nodes send a part in 20 s, and a proxy keeps the stream of a frozen node open. */
+const QUIET_MAX_MS = 30_000;
 
 type Request = Pick<WatchRunRequest, "namespace" | "runId" | "runUid" | "fromSequence" | "wholeRun">;
 
@@ -70,9 +72,17 @@ export async function* watchRun(nodes: Nodes, first: Request, limits: Limits): A
 }
 
 async function* items({ call }: Stream<WatchRunResponse>): AsyncGenerator<WatchRunResponse> {
+  let quiet: NodeJS.Timeout | undefined;
   try {
-    yield* call;
+    // The first part may be large, and has no time limit.
+    for await (const item of call) {
+      clearTimeout(quiet);
+      yield item;
+      quiet = setTimeout(() => call.cancel(), QUIET_MAX_MS);
+    }
   } catch {
     // `Stream.ended` has the decoded error.
+  } finally {
+    clearTimeout(quiet);
   }
 }

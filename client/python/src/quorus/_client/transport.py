@@ -34,6 +34,8 @@ logger = logging.getLogger("quorus.client")
 _TRY_TIMEOUT = 10.0
 _SILENCE_MAX = 0.5
 """After this time without an answer, the health of the nodes is compared."""
+_QUIET_MAX = 30.0
+"""Nodes send a part of a stream in 20 s, and a proxy keeps the stream of a frozen node open."""
 _HEALTH_TIMEOUT = 2.0
 _OTHERS_WITHIN = 0.2
 """How long the other nodes may take once one serves. This is what a frozen endpoint costs."""
@@ -146,8 +148,10 @@ class Transport:
                 with _unless_blocked(tries, within):
                     self._cluster.note_answer(await self._unless_silent(rotation, call.initial_metadata(), within))
                 opened_at = time.monotonic()
-                while (answer := await call.read()) is not grpc.aio.EOF:
-                    self._current, tries = node, None
+                # The first answer may be large, and has no time limit.
+                quiet_max = None
+                while (answer := await _read(call, node, quiet_max)) is not grpc.aio.EOF:
+                    self._current, tries, quiet_max = node, None, _QUIET_MAX
                     yield answer
                 error: ApiError = NoAnswer("UNAVAILABLE", f"{node} ended the stream early")
             except grpc.RpcError as failure:
@@ -323,3 +327,10 @@ class Transport:
             cluster.near = tuple(random.sample(near, len(near)))
         cluster.nodes = tuple(dict.fromkeys([*cluster.near, *cluster.endpoints, *listed]))
         self._has_failed |= len(near) < len(own)
+
+
+async def _read(call: Any, node: Node, timeout: float | None) -> Any:
+    try:
+        return await asyncio.wait_for(call.read(), timeout)
+    except asyncio.TimeoutError:
+        raise status.silence(node) from None
