@@ -54,6 +54,8 @@ struct Run {
     executed: [Vec<Instant>; 2],
 }
 
+/// The nodes with their addresses.
+type Addresses = Vec<(u64, String)>;
 type Runs = Arc<Mutex<BTreeMap<String, Run>>>;
 
 /// Makes a fault `again + 1` times on one node, and returns the figures. They are also added to the cluster's folder.
@@ -147,7 +149,7 @@ async fn of_node(order: &mut Order, nodes: &[(u64, String)]) -> anyhow::Result<(
 
 /// Chooses a node of the region that is lost, and another one. Also returns the addresses at which the nodes are as far away as
 /// for the stage's clients.
-fn of_region(order: &Order, target: &TargetArgs) -> anyhow::Result<(u64, u64, Vec<(u64, String)>)> {
+fn of_region(order: &Order, target: &TargetArgs) -> anyhow::Result<(u64, u64, Addresses)> {
     let region = order.target.as_deref().context("--pauses needs --region NAME")?;
     let region = region.strip_prefix("region:").unwrap_or(region);
     let card = Card::read(target.folder().context("regions need a cluster of `quorus-chaos cluster up`")?)?;
