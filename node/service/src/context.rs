@@ -182,6 +182,11 @@ impl ServiceContext {
         self.host.group_of(shard).filter(|group| !joins(group))
     }
 
+    /// Fails if one of these shards has left this node. Call it after reading them: a deleted replica reads as an empty one.
+    pub fn check_still_here(&self, shards: &[ShardId]) -> Result<(), Status> {
+        shards.iter().try_for_each(|shard| self.host.group_of(*shard).map(drop).ok_or_else(|| errors::no_leader(*shard)))
+    }
+
     /// The definitions as they would be after these commands. Without commands, as this node knows them.
     pub fn draft(&self, commands: &[quorus_node_state::system::SystemCommand]) -> Result<quorus_node_state::system::Draft<'_>, Status> {
         self.system.draft(commands, self.clock.now()).map_err(|error| errors::internal(&error))

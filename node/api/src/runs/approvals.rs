@@ -141,6 +141,7 @@ fn of_shard(
     };
     let (found, next) =
         waiting_approvals(&context.store(cursor.shard), &context.plans, cursor.place.as_ref(), wanted, limit, runs_read, show)?;
+    context.check_still_here(&[cursor.shard])?;
     approvals.extend(found);
     Ok(next.map(|place| Cursor { shard: cursor.shard, place: Some(place) }))
 }

@@ -46,8 +46,8 @@ pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::Red
         // An earlier copy of this request may have started a run that has already settled the item.
         let state = store.step(uid, &item).map_err(|error| errors::internal(&error))?;
         if let Some(id) = state.map(|state| redrive_id(uid, &item, state.generation))
-            && let Ok(RunPresence::Active | RunPresence::Ended) =
-                presence(context, &RequestContext::within(ANSWER_WITHIN), (namespace, &id), "").await
+            && let RunPresence::Active | RunPresence::Ended =
+                presence(context, &RequestContext::within(ANSWER_WITHIN), (namespace, &id), "").await?
         {
             return Ok(id);
         }

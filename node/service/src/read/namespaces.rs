@@ -18,9 +18,10 @@ use crate::{ServiceContext, route::spread::Spread};
 pub async fn list(context: &ServiceContext, request_context: &RequestContext) -> Result<BTreeSet<String>, Status> {
     let Spread { here, elsewhere } = Spread::of(context, request_context, &RunFilter::default())?;
     let mut names = context.system.namespaces().map_err(|error| errors::internal(&error))?;
-    for shard in here {
+    for &shard in &here {
         names.extend(context.store(shard).namespaces().map_err(|error| errors::internal(&error))?);
     }
+    context.check_still_here(&here)?;
     let mut asked = Vec::new();
     for (node, shards) in elsewhere {
         let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
