@@ -215,7 +215,7 @@ fn finish_runs(world: &mut World, watch: &mut Watch) -> anyhow::Result<bool> {
     run_until(world, HEALS_WITHIN, |world| {
         watch.look(world)?;
         let now_left = unfinished(world)?;
-        let lines = world.story.look(|told| told.ledger.len());
+        let lines = world.story.look(|told| told.ledger.len() + told.driver_news);
         if lines != known || now_left != left {
             (known, left, since) = (lines, now_left, world.elapsed());
         }

@@ -34,6 +34,8 @@ pub(super) struct StoryContent {
     pub(super) operations: Vec<Operation>,
     /// The ledger lines of all workers.
     pub(super) ledger: Vec<LedgerEntry>,
+    /// How many calls of the random load were no repeated reads. One that meets a broken node may take half a minute.
+    pub(super) driver_news: usize,
     /// The faults that were injected or skipped.
     pub(super) faults: Vec<Fault>,
     /// Violations that were found while the simulation ran.

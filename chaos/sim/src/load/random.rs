@@ -194,6 +194,7 @@ fn watcher(story: Story) -> impl Fn(&Operation) + Send + Sync + 'static {
             _ => true,
         };
         if is_news {
+            story.change(|told| told.driver_news += 1);
             story.note(format_args!("{} {:?} -> {:?}", client(operation), operation.call, operation.ending));
         }
     }
