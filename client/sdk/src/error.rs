@@ -47,6 +47,8 @@ const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
 /// Key in [`ApiError::metadata`] that this library sets if no node received the request.
 pub(crate) const NOT_SENT: &str = "not_sent";
+/// The key in the metadata of an error whose answer was not gRPC.
+const HTTP_STATUS: &str = "http_status";
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -194,6 +196,11 @@ impl ApiError {
         matches!(self.reason.as_str(), NOT_GRPC | NOT_TRUSTED)
     }
 
+    /// True if a proxy or another HTTP server has answered in place of a node.
+    pub(crate) fn is_of_proxy(&self) -> bool {
+        self.metadata.contains_key(HTTP_STATUS)
+    }
+
     /// True if no node received the request.
     pub fn is_unsent(&self) -> bool {
         self.metadata.contains_key(NOT_SENT)
@@ -331,7 +338,7 @@ impl From<Status> for ApiError {
             metadata: match info {
                 Some(info) => info.metadata.clone().into_iter().collect(),
                 None if is_refused(&status) => unsent(),
-                None => BTreeMap::new(),
+                None => http_status(&status).map(|http| (HTTP_STATUS.to_owned(), http.to_string())).into_iter().collect(),
             },
             retry_after: details.retry_info().and_then(|info| info.retry_delay),
             from_transport: status.source().is_some(),

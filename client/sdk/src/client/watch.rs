@@ -81,7 +81,9 @@ impl Client {
             Ok(whole) if whole.run_uid == seen.run_uid => Ok(whole),
             // The run was removed, and its id may belong to another one by now.
             Ok(_) => Ok(seen.clone()),
-            Err(Error::Api(refusal)) if !refusal.reason.is_empty() => Ok(seen.clone()),
+            Err(Error::Api(refusal)) if matches!(refusal.code, Code::NotFound | Code::Unimplemented) && !refusal.is_of_proxy() => {
+                Ok(seen.clone())
+            }
             Err(error) => Err(error),
         }
     }
