@@ -268,6 +268,23 @@ def test_an_outcome_that_the_proxy_refuses_blocks_no_other_task(stack, tmp_path,
     assert [event["outcome"] for event in events if event["type"] == "attempt_ended"] == ["succeeded"]
 
 
+def test_a_checkpoint_that_the_proxy_refuses_blocks_no_other_task(stack, tmp_path, cluster, library):
+    if library.name == "rust":
+        pytest.skip("its program has no durable functions")
+    proxy = Proxy(stack, tmp_path / "proxy", "nginx", "plain", cluster, edit=lambda text: text.replace("client_max_body_size 0;", ""))
+    worker, name = proxy.spawn(stack, "worker", *library.command, "worker", "--queue", "a"), f"journal-{library.name}"
+    given = {"notes": str(tmp_path / "notes"), "calls": [{"step": "large", "bytes": 1_200_000}]}
+    spec = {"steps": [{"id": "only", "task": {"type": "durable", "queue": "a"}, "with": given}]}
+    workflow = {"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": spec}
+    cluster.quorus("start", "-f", "-", "--id", name, stdin=json.dumps(workflow))
+    until("the worker names the size", lambda: "or an outcome of 12" in worker.out.read_text() + worker.err.read_text(), worker)
+    for _ in range(5):
+        cluster.quorus("start", "echo-a", "--input", "1", "--wait")
+    proxy.reload()
+    cluster.quorus("runs", "wait", name)
+    assert (tmp_path / "notes").read_text() == "large\n"
+
+
 def test_grpcurl_starts_and_watches_a_run_and_shows_the_details_of_an_error(cluster):
     program("grpcurl")
     script = re.search(r"```sh\n(grpcurl.*?)```", MANUAL, re.DOTALL)[1].replace("node-1:7401", cluster.nodes[1]["grpc"])

@@ -26,7 +26,7 @@ const (
 	logDelay = time.Second
 	// maxOver ended leases are remembered, so that a late copy of a task is not executed.
 	maxOver = 16 << 10
-	// An outcome of largeOutcome bytes may be what breaks streams. It is postponed once it was sent on maxStreams of them.
+	// An outcome or a checkpoint of largeOutcome bytes may be what breaks streams. It is postponed once it was sent on maxStreams of them.
 	largeOutcome = 64 << 10
 	maxStreams   = 2
 )
@@ -44,7 +44,7 @@ type Actions interface {
 	Refused(lease string, number int, why string)
 	// LeaveNode says that the node does not answer heartbeats.
 	LeaveNode()
-	// Postponed says that an outcome of this size was lost with two streams. A proxy may refuse it.
+	// Postponed says that an outcome or a checkpoint of this size was lost with two streams. A proxy may refuse it.
 	Postponed(bytes int)
 }
 
@@ -70,6 +70,14 @@ type held struct {
 	progressSentAt   time.Duration
 	logs             lines
 	usage            map[string]float64
+}
+
+// pendingBytes is the size of the checkpoint or the outcome that is not acknowledged.
+func (h *held) pendingBytes() int {
+	if h.checkpoint != nil {
+		return proto.Size(h.checkpoint.Value) + proto.Size(h.checkpoint.Journal)
+	}
+	return proto.Size(h.outcome)
 }
 
 func (h *held) unsentCheckpoint() *Checkpoint {
@@ -104,8 +112,8 @@ type Table struct {
 	over  map[string]bool
 	// overQueue has the same leases, the oldest first.
 	overQueue []string
-	// postponed has the outcomes that wait on this stream, the smallest first. That one is sent at postponedUntil.
-	postponed      []*quorusv1.TaskOutcome
+	// postponed has the leases whose outcomes or checkpoints wait on this stream, the smallest first. That one is sent at postponedUntil.
+	postponed      []string
 	postponedUntil time.Duration
 
 	leaseTime, interval time.Duration
@@ -170,7 +178,11 @@ func (t *Table) Tick(now time.Duration) {
 	t.stopExpired(now)
 	t.heartbeatIfDue(now)
 	if t.connected && len(t.postponed) > 0 && t.postponedUntil <= now {
-		if h := t.held[string(t.postponed[0].Lease)]; h != nil {
+		if h := t.held[t.postponed[0]]; h != nil && h.checkpoint != nil {
+			h.checkpointSent = false
+			t.heartbeatBy(t.postponed[0], now)
+			t.heartbeatIfDue(now)
+		} else if h != nil {
 			t.report(h)
 		}
 		t.postponed, t.postponedUntil = slices.Delete(t.postponed, 0, 1), now+t.interval
@@ -194,16 +206,16 @@ func (t *Table) Registered(now, leaseTime, interval time.Duration) {
 	t.postponed, t.postponedUntil = nil, now+t.interval
 	for _, lease := range t.names() {
 		h := t.held[lease]
-		if h.streams < maxStreams || proto.Size(h.outcome) < largeOutcome {
+		if h.streams < maxStreams || h.pendingBytes() < largeOutcome {
 			t.report(h)
 			continue
 		}
 		if h.streams == maxStreams {
-			t.actions.Postponed(proto.Size(h.outcome))
+			t.actions.Postponed(h.pendingBytes())
 		}
-		t.postponed = append(t.postponed, h.outcome)
+		h.checkpointSent, t.postponed = true, append(t.postponed, lease)
 	}
-	slices.SortStableFunc(t.postponed, func(one, other *quorusv1.TaskOutcome) int { return proto.Size(one) - proto.Size(other) })
+	slices.SortStableFunc(t.postponed, func(one, other string) int { return t.held[one].pendingBytes() - t.held[other].pendingBytes() })
 	if len(t.held) > 0 {
 		t.regularAt = now
 		t.heartbeat(now)
@@ -217,6 +229,9 @@ func (t *Table) Disconnected() {
 	t.regularAt, t.soonAt = Never, Never
 	for _, h := range t.held {
 		h.logs.streamClosed()
+		if h.checkpoint != nil && h.checkpointSent {
+			h.streams++
+		}
 		h.checkpointSent = false // The stream may have lost it.
 	}
 }
@@ -240,7 +255,7 @@ func (t *Table) Ended(outcome *quorusv1.TaskOutcome) {
 	if h == nil {
 		return
 	}
-	h.outcome, h.checkpoint, h.usage, h.hasProgressed = outcome, nil, nil, false
+	h.outcome, h.checkpoint, h.usage, h.hasProgressed, h.streams = outcome, nil, nil, false, 0
 	delete(t.urgent, string(outcome.Lease))
 	if t.connected {
 		t.report(h)
@@ -266,7 +281,7 @@ func (t *Table) Usage(now time.Duration, lease string, total map[string]float64)
 // Checkpoint replaces an earlier checkpoint that was not sent yet.
 func (t *Table) Checkpoint(now time.Duration, lease string, checkpoint Checkpoint) {
 	if h := t.running(lease); h != nil {
-		h.checkpoint, h.checkpointSent = &checkpoint, false
+		h.checkpoint, h.checkpointSent, h.streams = &checkpoint, false, 0
 		t.heartbeatBy(lease, now)
 		t.heartbeatIfDue(now)
 	}

@@ -343,6 +343,6 @@ func (s *actions) Refused(lease string, number int, why string) {
 func (s *actions) LeaveNode() { (*session)(s).moveOn() }
 
 func (s *actions) Postponed(bytes int) {
-	s.Logger.Warn(fmt.Sprintf("an outcome of %d bytes was lost with two streams, so a proxy may refuse it. It is tried again between other tasks. "+
+	s.Logger.Warn(fmt.Sprintf("a checkpoint or an outcome of %d bytes was lost with two streams, so a proxy may refuse it. It is tried again between other tasks. "+
 		"Raise the limit of the proxy; in nginx, set `client_max_body_size 0`", bytes))
 }

@@ -425,8 +425,8 @@ impl Driver {
                 }
                 Action::Postponed { bytes, .. } => {
                     warn!(target: LOG, node = link.address(),
-                        "an outcome of {bytes} bytes was lost with two streams, so a proxy may refuse it. It is tried again between other \
-                         tasks. Raise the limit of the proxy; in nginx, set `client_max_body_size 0`"
+                        "a checkpoint or an outcome of {bytes} bytes was lost with two streams, so a proxy may refuse it. It is tried \
+                         again between other tasks. Raise the limit of the proxy; in nginx, set `client_max_body_size 0`"
                     );
                 }
                 Action::LeaveNode => {

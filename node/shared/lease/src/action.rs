@@ -23,7 +23,7 @@ pub enum Action {
     /// Connect to another node, because this one does not answer heartbeats. A worker that has no
     /// other node stays: its heartbeats are repeated, and a late answer still counts.
     LeaveNode,
-    /// Tell the user that an outcome with so many bytes was lost with two streams. A proxy may refuse it.
+    /// Tell the user that an outcome or a checkpoint with so many bytes was lost with two streams. A proxy may refuse it.
     Postponed { lease: Bytes, bytes: usize },
 }
 

@@ -30,7 +30,7 @@ pub type Moment = Duration;
 pub(crate) const HEARTBEAT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Log lines and usage wait this long, so that one heartbeat can carry several of them.
 const LOG_DELAY: Duration = Duration::from_secs(1);
-/// An outcome of this size may be what breaks streams, because a proxy refuses it. It is postponed once it was sent on
+/// An outcome or a checkpoint of this size may be what breaks streams, because a proxy refuses it. It is postponed once it was sent on
 /// [`STREAMS_MAX`] streams.
 const LARGE_OUTCOME_BYTES: usize = 64 * 1024;
 const STREAMS_MAX: u32 = 2;
@@ -66,7 +66,7 @@ struct Held {
     deadline: Moment,
     /// Set when the attempt has ended. It is sent until a node acknowledges it.
     outcome: Option<TaskOutcome>,
-    /// On how many streams the outcome was sent.
+    /// On how many streams the outcome was sent, or else with how many the checkpoint was lost.
     streams: u32,
     heartbeat_timeout: Duration,
     /// Number and value of the newest checkpoint, until it is known to be stored.
@@ -108,7 +108,7 @@ pub struct Leases {
     soon_at: Option<Moment>,
     /// Time at which the first running attempt must be stopped, if nothing changes.
     earliest_stop: Moment,
-    /// The outcomes that wait on this stream, by their size, and when the smallest one is sent.
+    /// The outcomes and checkpoints that wait on this stream, by their size, and when the smallest one is sent.
     postponed: BTreeSet<(usize, Bytes)>,
     postponed_until: Moment,
     over: EndedLeases,
@@ -165,7 +165,7 @@ impl Leases {
     }
 
     /// Called when a node has accepted a new session. Sends the unacknowledged outcomes again, and
-    /// a heartbeat for all leases. Large outcomes that were lost twice follow later, so that they can't block other tasks.
+    /// a heartbeat for all leases. Large outcomes and checkpoints that were lost twice follow later, so that they can't block other tasks.
     pub fn registered(&mut self, now: Moment, lease: Duration, interval: Duration) -> Vec<Action> {
         self.lease = if lease.is_zero() { self.lease } else { lease };
         self.interval = if interval.is_zero() { self.lease / 3 } else { interval.min(self.lease / 2) };
@@ -183,6 +183,15 @@ impl Leases {
             actions.extend((streams == STREAMS_MAX).then(|| Action::Postponed { lease: outcome.lease.clone(), bytes }));
             self.postponed.insert((bytes, outcome.lease));
         }
+        for (lease, held) in self.held.iter_mut().filter(|(_, held)| held.streams >= STREAMS_MAX) {
+            let Some(bytes) = held.checkpoint.as_ref().map(|(_, stored)| stored.bytes()).filter(|bytes| *bytes >= LARGE_OUTCOME_BYTES)
+            else {
+                continue;
+            };
+            actions.extend((held.streams == STREAMS_MAX).then(|| Action::Postponed { lease: lease.clone(), bytes }));
+            held.checkpoint_sent = true;
+            self.postponed.insert((bytes, lease.clone()));
+        }
         if !self.held.is_empty() {
             self.regular_at = Some(now);
             actions.extend(self.heartbeat(now));
@@ -198,6 +207,7 @@ impl Leases {
         self.regular_at = None;
         self.soon_at = None;
         for (lease, held) in &mut self.held {
+            held.streams += u32::from(held.checkpoint.is_some() && held.checkpoint_sent);
             held.checkpoint_sent = false;
             held.logs.stream_closed();
             if held.checkpoint.is_some() {
@@ -234,6 +244,7 @@ impl Leases {
     pub fn ended(&mut self, outcome: TaskOutcome) -> Vec<Action> {
         let Some(held) = self.held.get_mut(&outcome.lease) else { return Vec::new() };
         held.checkpoint = None;
+        held.streams = 0;
         held.progressed = false;
         held.outcome = Some(outcome.clone());
         self.urgent.remove(&outcome.lease);
@@ -283,6 +294,7 @@ impl Leases {
     pub fn checkpoint(&mut self, now: Moment, lease: &Bytes, number: u64, stored: impl Into<Stored>) -> Vec<Action> {
         let Some(held) = self.held.get_mut(lease).filter(|held| held.outcome.is_none()) else { return Vec::new() };
         held.checkpoint = Some((number, stored.into()));
+        held.streams = 0;
         held.checkpoint_sent = false;
         self.heartbeat_by(lease.clone(), now);
         self.heartbeat_if_due(now)
@@ -341,6 +353,11 @@ impl Leases {
             self.postponed_until = now + self.interval;
             let outcome = self.held.get(&lease).and_then(|held| held.outcome.clone());
             actions.extend(outcome.into_iter().flat_map(|outcome| self.report(outcome)));
+            if let Some(held) = self.held.get_mut(&lease).filter(|held| held.checkpoint.is_some()) {
+                held.checkpoint_sent = false;
+                self.heartbeat_by(lease, now);
+                actions.extend(self.heartbeat_if_due(now));
+            }
         }
         let silence_max = self.silence_max();
         let mut silent = false;

@@ -447,6 +447,27 @@ fn each_heartbeat_has_the_last_lines_of_a_command_unless_the_worker_encrypts() {
 }
 
 #[test]
+fn a_large_checkpoint_that_was_lost_twice_lets_the_leases_be_renewed_first() {
+    let mut leases = connected();
+    leases.task(s(0), task("a"));
+    leases.checkpoint(s(0), &lease("a"), 1, Payload { data: vec![b'1'; 900_000].into(), ..Payload::default() });
+    let mut reconnect = |at| {
+        leases.disconnected();
+        leases.registered(s(at), LEASE, INTERVAL)
+    };
+    assert!(beat(&reconnect(1)).progress[0].checkpoint.is_some());
+    let actions = reconnect(2);
+    assert!(matches!(actions[0], Action::Postponed { bytes: 900_000, .. }));
+    let first = beat(&actions[1..]);
+    assert!(first.progress.is_empty() && first.leases == [lease("a")]);
+    assert_eq!(leases.heartbeat_ack(s(2), ack(first.id, &["a"], &[])), [], "nothing is committed");
+    let later = leases.tick(s(12));
+    let again = beat(&later[1..]);
+    assert!(again.progress[0].checkpoint.is_some());
+    assert_eq!(leases.heartbeat_ack(s(12), ack(again.id, &["a"], &[])), [Action::Committed { lease: lease("a"), number: 1 }]);
+}
+
+#[test]
 fn a_large_outcome_that_was_lost_twice_waits_for_the_others() {
     let mut leases = connected();
     for (name, bytes) in [("huge", 900_000), ("large", 100_000), ("small", 10)] {

@@ -357,8 +357,9 @@ class Driver:
                     self._running[lease].settle(number, refusal)
                 case Postponed(size):
                     logger.warning(
-                        "an outcome of %d bytes was lost with two streams, so a proxy may refuse it. It is tried again "
-                        "between other tasks. Raise the limit of the proxy; in nginx, set `client_max_body_size 0`",
+                        "a checkpoint or an outcome of %d bytes was lost with two streams, so a proxy may refuse it. "
+                        "It is tried again between other tasks. "
+                        "Raise the limit of the proxy; in nginx, set `client_max_body_size 0`",
                         size,
                     )
                 case LeaveNode():

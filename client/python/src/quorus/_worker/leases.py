@@ -21,7 +21,7 @@ _ENDED_MAX = 16 * 1024
 _HEARTBEAT_BYTES_MAX = 4 * 1024 * 1024
 _LOG_DELAY = SECOND
 _LARGE_OUTCOME_BYTES = 64 * 1024
-"""An outcome of this size may be what breaks streams. It is postponed once it was sent on ``_STREAMS_MAX`` of them."""
+"""An outcome or checkpoint of this size may be what breaks streams. It is postponed after ``_STREAMS_MAX`` of them."""
 _STREAMS_MAX = 2
 
 
@@ -73,7 +73,7 @@ class LeaveNode(NamedTuple):
 
 
 class Postponed(NamedTuple):
-    """Tell the user that an outcome of this size was lost with two streams. A proxy may refuse it."""
+    """Tell the user that an outcome or a checkpoint of this size was lost with two streams. A proxy may refuse it."""
 
     size: int
 
@@ -89,7 +89,7 @@ class _Held:
     progressed: bool = False
     outcome: Message | None = None
     streams: int = 0
-    """On how many streams the outcome was sent."""
+    """On how many streams the outcome was sent, or else with how many the checkpoint was lost."""
     checkpoint: Message | None = None
     """The newest checkpoint or append to the journal, until it is known to be stored."""
     checkpoint_number: int = 0
@@ -143,11 +143,13 @@ class Leases:
         actions: list[Action] = []
         self._postponed, self._postponed_until = [], now + self._interval
         for name, held in sorted(self._held.items()):
-            if held.outcome is None:
+            pending = held.checkpoint if held.outcome is None else held.outcome
+            if pending is None:
                 continue
-            if held.streams < _STREAMS_MAX or (size := held.outcome.ByteSize()) < _LARGE_OUTCOME_BYTES:
-                actions += self._report(name, held)
+            if held.streams < _STREAMS_MAX or (size := pending.ByteSize()) < _LARGE_OUTCOME_BYTES:
+                actions += [] if held.outcome is None else self._report(name, held)
                 continue
+            held.checkpoint_sent = True
             if held.streams == _STREAMS_MAX:
                 actions.append(Postponed(size))
             self._postponed.append((size, name))
@@ -164,6 +166,7 @@ class Leases:
         self._beats.clear()
         self._regular_at = self._soon_at = NEVER
         for held in self._held.values():
+            held.streams += held.checkpoint is not None and held.checkpoint_sent
             held.checkpoint_sent = False
             if held.lines is not None:
                 held.lines.stream_closed()
@@ -194,7 +197,7 @@ class Leases:
         held = self._held.get(lease)
         if held is None:
             return []
-        held.outcome, held.checkpoint, held.progressed = outcome, None, False
+        held.outcome, held.checkpoint, held.progressed, held.streams = outcome, None, False, 0
         self._urgent.discard(lease)
         return self._report(lease, held) if self._connected else []
 
@@ -226,7 +229,7 @@ class Leases:
         """Take a checkpoint or a ``JournalAppend``. It replaces an earlier one that was not sent yet."""
         if not (held := self._running(lease)):
             return []
-        held.checkpoint, held.checkpoint_number, held.checkpoint_sent = payload, number, False
+        held.checkpoint, held.checkpoint_number, held.checkpoint_sent, held.streams = payload, number, False, 0
         self._heartbeat_by(lease, now)
         return self._heartbeat_if_due(now)
 
@@ -280,7 +283,12 @@ class Leases:
         actions = self._stop_expired(now) + self._heartbeat_if_due(now)
         if self._postponed and self._connected and self._postponed_until <= now:
             (_, name), self._postponed_until = self._postponed.pop(0), now + self._interval
-            actions += self._report(name, self._held[name]) if name in self._held else []
+            if (held := self._held.get(name)) and held.outcome is not None:
+                actions += self._report(name, held)
+            elif held:
+                held.checkpoint_sent = False
+                self._heartbeat_by(name, now)
+                actions += self._heartbeat_if_due(now)
         silent = [beat for beat in self._beats.values() if beat.awaited and beat.sent_at + self._interval // 2 <= now]
         for beat in silent:
             beat.awaited = False

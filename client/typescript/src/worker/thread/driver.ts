@@ -75,7 +75,7 @@ export class Driver {
       refused: (lease, number, why) => this.#notify({ kind: "refused", lease, number, why }),
       leaveNode: () => (this.#isSilent = true),
       postponed: (bytes) => {
-        const what = `an outcome of ${bytes} bytes was lost with two streams, so a proxy may refuse it`;
+        const what = `a checkpoint or an outcome of ${bytes} bytes was lost with two streams, so a proxy may refuse it`;
         const remedy = "Raise the limit of the proxy; in nginx, set `client_max_body_size 0`";
         this.#log("warn", `${what}. It is tried again between other tasks. ${remedy}`);
       },

@@ -40,7 +40,7 @@ export interface Actions {
   refused(lease: Lease, number: number, why: string): void;
   /** The node does not answer heartbeats. */
   leaveNode(): void;
-  /** An outcome of this size was lost with two streams. A proxy may refuse it. */
+  /** An outcome or a checkpoint of this size was lost with two streams. A proxy may refuse it. */
   postponed(bytes: number): void;
 }
 
@@ -48,7 +48,7 @@ interface Held {
   deadline: number;
   /** Set when the attempt has ended. It is sent until a node acknowledges it. */
   ended: Ended | undefined;
-  /** On how many streams the outcome was sent. */
+  /** On how many streams the outcome was sent, or else with how many the checkpoint was lost. */
   streams: number;
   readonly heartbeatTimeoutMs: number;
   /** The newest one, until it is known to be stored. `isSent` is about this stream. */
@@ -83,6 +83,11 @@ function sizeOf({ outcome }: Ended): number {
   return bytes;
 }
 
+function pendingBytes({ ended, checkpoint }: Held): number {
+  if (ended) return sizeOf(ended);
+  return checkpoint ? bytesOf(checkpoint.value) : 0;
+}
+
 export class Leases {
   readonly #actions: Actions;
   readonly #held = new Map<Lease, Held>();
@@ -93,7 +98,7 @@ export class Leases {
   /** The same leases as a ring, so that the oldest is found at once. */
   readonly #overRing: Lease[] = [];
   #overCount = 0;
-  /** The outcomes that wait on this stream, the smallest first. That one is sent at `#postponedUntil`. */
+  /** The outcomes and checkpoints that wait on this stream, the smallest first. It is sent at `#postponedUntil`. */
   #postponed: { readonly lease: Lease; readonly bytes: number }[] = [];
   #postponedUntil = 0;
   #leaseMs = 30_000;
@@ -134,6 +139,11 @@ export class Leases {
       this.#postponedUntil = now + this.#intervalMs;
       const held = this.#held.get(next.lease);
       if (held) this.#report(next.lease, held);
+      if (held?.checkpoint) {
+        held.checkpoint.isSent = false;
+        this.#heartbeatBy(next.lease, now);
+        this.#heartbeatIfDue(now);
+      }
     }
     const silent = [...this.#beats.values()].filter((beat) => beat.isAwaited && beat.sentAt + this.#silenceMs <= now);
     for (const beat of silent) beat.isAwaited = false;
@@ -148,12 +158,13 @@ export class Leases {
     this.#postponed = [];
     this.#postponedUntil = now + this.#intervalMs;
     for (const [lease, held] of this.#held) {
-      const bytes = held.ended && held.streams >= STREAMS_MAX ? sizeOf(held.ended) : 0;
+      const bytes = held.streams >= STREAMS_MAX ? pendingBytes(held) : 0;
       if (bytes < LARGE_OUTCOME_BYTES) {
         this.#report(lease, held);
         continue;
       }
       if (held.streams === STREAMS_MAX) this.#actions.postponed(bytes);
+      if (held.checkpoint) held.checkpoint.isSent = true;
       this.#postponed.push({ lease, bytes });
     }
     this.#postponed.sort((one, other) => one.bytes - other.bytes);
@@ -167,9 +178,11 @@ export class Leases {
     this.#isConnected = false;
     this.#beats.clear();
     this.#regularAt = this.#soonAt = Infinity;
-    for (const [lease, { checkpoint, logs }] of this.#held) {
+    for (const [lease, held] of this.#held) {
+      const { checkpoint, logs } = held;
       logs?.streamClosed();
       if (!checkpoint) continue;
+      if (checkpoint.isSent) held.streams++;
       checkpoint.isSent = false;
       this.#urgent.add(lease);
     }
@@ -189,6 +202,7 @@ export class Leases {
     const held = this.#held.get(lease);
     if (!held) return;
     held.ended = ended;
+    held.streams = 0;
     held.checkpoint = undefined;
     held.hasProgressed = false;
     this.#urgent.delete(lease);
@@ -216,6 +230,7 @@ export class Leases {
     const held = this.#running(lease);
     if (!held) return;
     held.checkpoint = { number, value, isSent: false };
+    held.streams = 0;
     this.#heartbeatBy(lease, now);
     this.#heartbeatIfDue(now);
   }
