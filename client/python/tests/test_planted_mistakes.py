@@ -31,8 +31,8 @@ MISTAKES = [
     ),
     (
         "a checkpoint is not sent on a new stream",
-        "held.checkpoint_sent = False\n            if held.lines is not None:",
-        "if held.lines is not None:",
+        "for held in self._held.values():\n            held.checkpoint_sent = False",
+        "for held in self._held.values():",
         "a checkpoint is sent again on a new stream",
     ),
     (
@@ -74,7 +74,7 @@ MISTAKES = [
     ),
     (
         "outcomes are not sent again",
-        "actions += [] if held.outcome is None else self._report(name, held)",
+        "actions += self._report(name, held)",
         "pass",
         "an outcome is sent again on each session until it is acknowledged",
     ),

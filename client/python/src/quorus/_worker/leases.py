@@ -147,7 +147,8 @@ class Leases:
             if pending is None:
                 continue
             if held.streams < _STREAMS_MAX or (size := pending.ByteSize()) < _LARGE_OUTCOME_BYTES:
-                actions += [] if held.outcome is None else self._report(name, held)
+                if held.outcome is not None:
+                    actions += self._report(name, held)
                 continue
             held.checkpoint_sent = True
             if held.streams == _STREAMS_MAX:
@@ -165,8 +166,9 @@ class Leases:
         self._connected = False
         self._beats.clear()
         self._regular_at = self._soon_at = NEVER
+        for lost in (held for held in self._held.values() if held.checkpoint is not None and held.checkpoint_sent):
+            lost.streams += 1
         for held in self._held.values():
-            held.streams += held.checkpoint is not None and held.checkpoint_sent
             held.checkpoint_sent = False
             if held.lines is not None:
                 held.lines.stream_closed()
@@ -284,7 +286,7 @@ class Leases:
         if self._postponed and self._connected and self._postponed_until <= now:
             (_, name), self._postponed_until = self._postponed.pop(0), now + self._interval
             if (held := self._held.get(name)) and held.outcome is not None:
-                actions += self._report(name, held)
+                actions.extend(self._report(name, held))
             elif held:
                 held.checkpoint_sent = False
                 self._heartbeat_by(name, now)
