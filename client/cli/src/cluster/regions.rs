@@ -236,7 +236,7 @@ async fn until_idle(client: &Client, globals: &Globals, before: &GetClusterStatu
         was_drained = is_drained;
         let (external, built_in) = (workers(client, "").await?, workers(client, quorus_engine::BUILTIN_QUEUE).await?);
         let connected = external.workers.iter().chain(&built_in.workers).filter(|worker| worker.region == region && worker.in_use > 0);
-        // Nobody knows the region of a worker without a stream. It comes back, or its leases end.
+        // The region of a disconnected worker is unknown, so the drain waits until it connects again or its leases end.
         let busy: Vec<&WorkerInfo> = connected.chain(&built_in.absent).collect();
         let leads = status.shards.iter().filter(|shard| nodes_in(&status, region).any(|node| node.node_id == shard.leader_node)).count();
         // A node that answers, but has not named its workers, may have busy ones.
