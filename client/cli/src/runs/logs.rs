@@ -47,15 +47,20 @@ struct OfAttempt {
     next: BTreeMap<u64, u32>,
     /// The position and the time of each line. A worker that changes its node may send lines to both.
     lines: BTreeSet<(u32, i64)>,
+    /// The positions of the gaps. A gap may be shown after later lines, when a silent node answers again.
+    gaps: BTreeSet<u32>,
 }
 
 impl OfAttempt {
     /// Notes a line. Returns false if it was shown before.
     fn add(&mut self, line: &v1::StepLogLine) -> bool {
+        if line.stream == "gap" {
+            return self.gaps.insert(line.position);
+        }
         let next = self.next.entry(line.node).or_default();
         let is_new = line.position >= *next;
         *next = (*next).max(line.position + 1);
-        is_new && (self.lines.insert((line.position, line.time_ms)) || line.stream == "gap")
+        is_new && self.lines.insert((line.position, line.time_ms))
     }
 }
 
@@ -197,6 +202,13 @@ fn text(line: &v1::StepLogLine, with_step: bool, with_attempt: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_gap_is_shown_once_also_after_later_lines() {
+        let mut shown = OfAttempt::default();
+        let mut add = |position, stream: &str| shown.add(&v1::StepLogLine { position, stream: stream.into(), ..Default::default() });
+        assert_eq!([add(5, "stdout"), add(4, "gap"), add(4, "gap")], [true, true, false]);
+    }
 
     #[test]
     fn a_line_that_two_nodes_have_is_shown_once() {
