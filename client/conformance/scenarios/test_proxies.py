@@ -222,6 +222,38 @@ def test_watches_leave_a_frozen_node_behind_nginx(request, stack, tmp_path):
         assert watch.wait() == 0, watch.err.read_text()
 
 
+def test_calls_pass_a_frozen_node_behind_nginx(stack, tmp_path):
+    def first_node_first(text):
+        return text.replace("node-2:7401", "node-2:7401 backup").replace("node-3:7401", "node-3:7401 backup")
+
+    cluster = start_cluster(stack, tmp_path / "cluster", secure=True)
+    proxy = Proxy(stack, tmp_path / "proxy", "nginx", "ended", cluster, edit=first_node_first)
+    cluster.send(1, signal.SIGSTOP)
+    stack.callback(cluster.send, 1, signal.SIGCONT)
+    checked(run([QUORUS, "start", "echo-a", "--id", "passed"], proxy.variables))
+    assert "passed" in checked(run([QUORUS, "runs", "describe", "passed"], proxy.variables))
+
+
+def test_errors_name_a_proxy_that_drops_the_key_or_needs_tls(stack, tmp_path):
+    def dropping(text):
+        return text.replace("location / {", 'location / { grpc_set_header authorization "";')
+
+    cluster = start_cluster(stack, tmp_path / "cluster", secure=True)
+    nginx = Proxy(stack, tmp_path / "nginx", "nginx", "ended", cluster, edit=dropping)
+    assert "a proxy has removed the header `authorization`" in run([QUORUS, "runs", "list"], nginx.variables).stderr
+    haproxy = Proxy(stack, tmp_path / "haproxy", "haproxy", "ended", cluster)
+    plain = {"QUORUS_ENDPOINTS": f"http://{haproxy.address}"}
+    assert "write https://" in run([QUORUS, "runs", "list", "--timeout", "2s"], plain).stderr
+
+
+def test_a_running_worker_logs_the_answer_of_the_proxy(stack, tmp_path, cluster, library):
+    proxy = Proxy(stack, tmp_path / "proxy", "nginx", "plain", cluster)
+    worker = proxy.spawn(stack, "worker", *library.command, "worker", "--queue", "b")
+    cluster.quorus("start", "echo-b", "--input", "1", "--wait")
+    proxy.reload(lambda text: text.replace("location / {", "location / { return 503;"))
+    until("the worker names the status", lambda: "HTTP 503" in worker.out.read_text() + worker.err.read_text(), worker)
+
+
 @pytest.mark.parametrize("status", [429, 502, 503])
 def test_clients_and_workers_wait_while_a_proxy_refuses(request, stack, tmp_path, cluster, status):
     def refusing(text):

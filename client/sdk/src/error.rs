@@ -244,6 +244,9 @@ pub(crate) enum Advice {
 /// Beginning of the transport's message if a server answered that does not speak gRPC.
 const NO_GRPC: &str = "grpc-status header missing";
 
+/// Beginning of the message for an HTTP status of a proxy.
+pub(crate) const PROXY_ANSWERED: &str = "a proxy has answered with HTTP";
+
 /// Parts of the transport's messages if a stream ends without a status.
 const CUT_STREAM: [&str; 2] = ["missing grpc-status trailer", "Unexpected EOF decoding stream"];
 
@@ -265,7 +268,7 @@ impl ApiError {
                 let message = "a proxy has refused the request as too large (HTTP 413); raise its limit, in nginx `client_max_body_size`";
                 Some(Self { code: Code::InvalidArgument, from_transport: false, ..Self::lasting(PAYLOAD_TOO_LARGE, message.to_owned()) })
             }
-            Some(http @ (408 | 429 | 500..)) => Some(unanswered(format!("a proxy has answered with HTTP {http}"))),
+            Some(http @ (408 | 429 | 500..)) => Some(unanswered(format!("{PROXY_ANSWERED} {http}"))),
             _ => CUT_STREAM.iter().any(|cut| status.message().contains(cut)).then(|| unanswered("the stream was cut".to_owned())),
         }
     }

@@ -90,7 +90,8 @@ pub(super) fn not_accepted(message: String) -> Status {
 /// Builds the error for a caller without a credential, or with one that is not accepted here.
 pub(super) fn unauthenticated(why: &str) -> Status {
     let remedy = "Run `quorus login`, or set QUORUS_KEY to a key that a cluster-admin has made with `quorus auth keys create`";
-    errors::with_cause(&not_accepted(format!("{why}. {remedy}")), why)
+    let proxy = if why == STRANGER { ". If you have sent one, a proxy has removed the header `authorization`" } else { "" };
+    errors::with_cause(&not_accepted(format!("{why}. {remedy}{proxy}")), why)
 }
 
 #[cfg(test)]

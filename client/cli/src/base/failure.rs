@@ -69,6 +69,7 @@ impl Failure {
 
     /// For the failure of a wait. If it has lost its access to the cluster, adds that `what` goes on.
     pub(crate) fn of_wait(mut self, what: &str, remedy: &str) -> Self {
+        let remedy = if self.code == exit_code::DENIED { format!("once you have access, {remedy}") } else { remedy.to_owned() };
         if matches!(self.code, exit_code::DENIED | exit_code::UNAVAILABLE) {
             let before = if self.hint.is_empty() { "" } else { "\n" };
             self.hint.push_str(&format!("{before}this ends only the wait, not {what}; {remedy}"));
@@ -213,6 +214,8 @@ fn no_connection(message: &str) -> &'static str {
         "the other side does not offer TLS 1.3; turn it on in the proxy"
     } else if has("frame with invalid size") {
         "the other side does not speak gRPC without encryption; if it has TLS, write https:// in --endpoints"
+    } else if ["broken pipe", "connection reset", "connection closed"].iter().any(|closed| message.to_lowercase().contains(closed)) {
+        "the other side has closed the connection; if it has TLS, write https:// in --endpoints. A proxy also does this if it reaches no node"
     } else {
         "is a node running there? Start one with `quorusd dev`, or name others with --endpoints"
     }

@@ -207,6 +207,9 @@ func clusterOf(all ...metadata.MD) string {
 	return ""
 }
 
+// ProxyAnswered is part of the message for an HTTP status of a proxy.
+const ProxyAnswered = "a proxy has answered with HTTP"
+
 var ofProxy = regexp.MustCompile(`HTTP status code received from server: (408|429|5\d\d)`)
 
 func (n *Node) errorOf(c *channel, err error, unsent bool) *APIError {
@@ -224,7 +227,7 @@ func (n *Node) errorOf(c *channel, err error, unsent bool) *APIError {
 		message := "a proxy has refused the request as too large (HTTP 413); raise its limit, in nginx `client_max_body_size`"
 		return &APIError{Code: codes.InvalidArgument, Reason: "PAYLOAD_TOO_LARGE", Message: message}
 	case ofProxy.MatchString(s.Message()):
-		failure.Message = n.Address + ": a proxy has answered with HTTP " + ofProxy.FindStringSubmatch(s.Message())[1]
+		failure.Message = n.Address + ": " + ProxyAnswered + " " + ofProxy.FindStringSubmatch(s.Message())[1]
 	case strings.Contains(s.Message(), "without sending trailers"):
 	case strings.Contains(s.Message(), "HTTP status code received from server: 4"), strings.Contains(s.Message(), "looked like an HTTP/1.1 header"):
 		failure.Reason, failure.unsent = "NOT_GRPC", true

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -123,6 +124,8 @@ func (s *session) onFailure(err error, lasting int) {
 		s.finish(err)
 	case isRefusal || lasting > 0:
 		s.tell(refusal, "the node refuses the worker, trying the next one", "error", err)
+	case strings.Contains(err.Error(), conn.ProxyAnswered):
+		s.tell(refusal, "no connection, trying the next node", "error", err)
 	default:
 		s.tell(outage, "no connection, trying the next node", "error", err)
 	}

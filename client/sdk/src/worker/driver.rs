@@ -93,8 +93,7 @@ pub(super) struct Driver {
     /// True if the current loss of the connection was logged, so that each loss is logged only once
     /// as a warning.
     outage_told: bool,
-    /// True if it was also logged that a node refuses the worker, or has a certificate that the worker does not trust. Neither
-    /// ends by itself.
+    /// True if it was also logged that a node or a proxy refuses the worker, or has a certificate that the worker does not trust.
     refusal_told: bool,
     /// How many nodes in a row did not answer heartbeats. If a shard has no leader, none does, and the worker changes
     /// the node every few seconds. This is logged only once.
@@ -370,9 +369,9 @@ impl Driver {
         if hopeless && is_final && !error.from_transport {
             return Err(WorkerError::Refused(Box::new(error.clone())));
         }
-        // These errors don't end by themselves, so they are also logged if the loss of the connection was.
-        let is_lasting = hopeless || self.distrusted > 0;
-        let is_told = if is_lasting { std::mem::replace(&mut self.refusal_told, true) } else { self.outage_told || self.silent_nodes > 0 };
+        // These errors name a cause, so they are also logged if the loss of the connection was.
+        let is_refusal = hopeless || self.distrusted > 0 || error.message.starts_with(crate::error::PROXY_ANSWERED);
+        let is_told = if is_refusal { std::mem::replace(&mut self.refusal_told, true) } else { self.outage_told || self.silent_nodes > 0 };
         if is_told {
             debug!(target: LOG, %error, next = link.address(), "no connection");
         } else {

@@ -31,6 +31,8 @@ export function busyDelay(error: ApiError): number | undefined {
   return error.code === "RESOURCE_EXHAUSTED" ? error.retryAfterMs : undefined;
 }
 
+export const PROXY_ANSWERED = "a proxy has answered with HTTP";
+
 const TRANSPORT_CODES = new Set([Status.UNAVAILABLE, Status.CANCELLED, Status.INTERNAL, Status.DEADLINE_EXCEEDED]);
 
 export function errorOf({ code, details, metadata }: StatusObject, address: string): ApiError {
@@ -45,7 +47,7 @@ export function errorOf({ code, details, metadata }: StatusObject, address: stri
       reason: "PAYLOAD_TOO_LARGE",
     });
   }
-  if (ofProxy) return new TransportError(`${address}: a proxy has answered with HTTP ${ofProxy}`);
+  if (ofProxy) return new TransportError(`${address}: ${PROXY_ANSWERED} ${ofProxy}`);
   if (details.startsWith("Received HTTP status code 4")) {
     const message = `${address} does not speak gRPC: it is the HTTP port of a node, or no node at all (${details})`;
     return new TransportError(message, { reason: "NOT_GRPC", maybeSent: false });

@@ -55,6 +55,8 @@ pub struct Config {
     pub peers: BTreeMap<u64, String>,
     /// Where this node is: its region, zone and host, and other labels.
     pub labels: BTreeMap<String, String>,
+    /// True if one of two regions does not start by itself, even if it has most of the nodes.
+    pub start_needs_other_region: bool,
     /// Addresses of nodes whose cluster this node joins. Empty if it does not. Otherwise `node.id` is 0,
     /// and `peers` is empty, until the cluster has answered.
     pub join: Vec<String>,
@@ -302,6 +304,7 @@ impl Config {
             http_api: HttpApiMode::On,
             peers: BTreeMap::from([(id, listen.to_string())]),
             labels: BTreeMap::new(),
+            start_needs_other_region: false,
             join: Vec::new(),
             token_file: None,
             credentials_dir: None,

@@ -151,6 +151,7 @@ impl Reader {
             http_api: self.http_api(http_listen.ip().is_loopback()),
             peers,
             labels: self.value("labels", value::labels),
+            start_needs_other_region: self.value("start_needs_other_region", value::switch),
             join,
             token_file: self.token_file(joins),
             secure: self.secure(joins, init, credentials_dir.is_some()),

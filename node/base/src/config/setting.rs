@@ -164,6 +164,13 @@ pub static SETTINGS: &[Setting] = &[
         "Where this node is: region, zone and host. Replicas of a shard are spread over them",
     ),
     setting(
+        "start_needs_other_region",
+        "start-needs-other-region",
+        Kind::Switch,
+        Some("false"),
+        "With two regions: if no node of this region runs, start only after one of the other region has answered",
+    ),
+    setting(
         "join",
         "join",
         Kind::HostPorts,

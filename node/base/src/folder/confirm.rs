@@ -48,6 +48,8 @@ pub struct Witnesses {
     /// True if one node of a remainder must be running already. Of two regions, the other one may have been recovered meanwhile.
     /// So one of them does not start by itself.
     pub needs_running: bool,
+    /// The nodes of the other one of two regions, if the same rule shall hold for a region with a majority of the nodes.
+    pub other_region: BTreeSet<u64>,
 }
 
 impl Witnesses {
@@ -65,6 +67,19 @@ impl Witnesses {
     fn accepted(&self, answers: &BTreeMap<u64, ProbeResponse>) -> Vec<&BTreeSet<u64>> {
         let runs = |node: &u64| answers.get(node).is_some_and(|answer| answer.has_replicas_open);
         self.remainders.iter().filter(|nodes| !self.needs_running || nodes.iter().any(runs)).collect()
+    }
+
+    /// What the node has to wait for, if only the starting nodes of its own region have answered.
+    fn lacks_other_region(&self, cluster_id: &str, answers: &BTreeMap<u64, ProbeResponse>) -> Option<String> {
+        let nodes = &self.other_region;
+        let mut own = answers.iter().filter(|(_, answer)| answer.cluster_id == cluster_id);
+        let is_confirmed = nodes.is_empty() || own.any(|(node, answer)| answer.has_replicas_open || nodes.contains(node));
+        (!is_confirmed).then(|| {
+            format!(
+                "one of the nodes {nodes:?}: their region may have been recovered without this one. If you know that it was not, start \
+                 without --start-needs-other-region"
+            )
+        })
     }
 }
 
@@ -105,9 +120,10 @@ pub async fn confirm(
             answer.heard.as_ref().map_or(Ok(()), |heard| folder.compare(*witness, heard))?;
         }
         let remainders = &witnesses.accepted(&answers);
+        let other_region = witnesses.lacks_other_region(cluster_id, &answers);
         let clusters: BTreeMap<u64, String> = answers.into_iter().map(|(node, answer)| (node, answer.cluster_id)).collect();
         let own = OwnFolder { me, cluster_id, folder: &folder.inner.path, copied, remainders };
-        match own.judge(all, configured, &clusters)? {
+        match own.judge(all, configured, &clusters)?.or(other_region) {
             None if told => return Ok(()),
             None => {
                 folder.begin()?;
@@ -258,6 +274,17 @@ mod tests {
         };
         assert_eq!([starts(false, 2, false), starts(false, 3, true)], [true, false]);
         assert_eq!([starts(true, 2, true), starts(true, 2, false)], [true, false]);
+    }
+
+    #[test]
+    fn a_region_that_needs_the_other_one_starts_if_that_answers_or_if_one_of_its_own_nodes_runs() {
+        let waits = |other_region: &[u64], node: u64, cluster: &str, has_replicas_open| {
+            let witnesses = Witnesses { other_region: other_region.iter().copied().collect(), ..Witnesses::default() };
+            let answer = ProbeResponse { cluster_id: cluster.into(), has_replicas_open, ..ProbeResponse::default() };
+            witnesses.lacks_other_region("mine", &[(node, answer)].into()).is_some()
+        };
+        assert!(waits(&[3], 2, "mine", false) && waits(&[3], 3, "other", true));
+        assert!(!waits(&[3], 2, "mine", true) && !waits(&[3], 3, "mine", false) && !waits(&[], 2, "mine", false));
     }
 
     #[test]

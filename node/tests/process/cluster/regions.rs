@@ -126,7 +126,18 @@ async fn two_regions_survive_the_loss_of_the_second_and_are_switched_by_one_comm
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_second_region_is_recovered_with_a_hold_and_the_first_does_not_come_back() {
-    let mut cluster = Cluster::start_in_regions(&["eu", "eu", "us", "us"], &[]).await;
+    let cluster = Cluster::start_in_regions(&["eu", "eu", "us", "us"], &[]).await;
+    recover_nodes_3_and_4(cluster, &[1, 2], "waits for a majority of the 4 nodes").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_region_with_most_of_the_nodes_does_not_come_back_if_it_needs_the_other_one() {
+    let cluster = Cluster::start_in_regions(&["eu", "eu", "us", "us", "eu"], &[("QUORUS_START_NEEDS_OTHER_REGION", "true")]).await;
+    recover_nodes_3_and_4(cluster, &[1, 2, 5], "waits for one of the nodes {3, 4}").await;
+}
+
+/// Follows the procedure of the manual. The `old` nodes of the first region must log `waiting` when they start again.
+async fn recover_nodes_3_and_4(mut cluster: Cluster, old: &[u64], waiting: &str) {
     says(&cluster, "regions switch eu").await.unwrap();
     let client = cluster.client_of(3);
     let revision = apply(&client, &chain("chain", 2)).await;
@@ -139,7 +150,7 @@ async fn the_second_region_is_recovered_with_a_hold_and_the_first_does_not_come_
         says(&cluster, "workers drain w").await.unwrap();
         worker_in(&cluster, "us", "w", 4, &open()).await
     };
-    (1..=4).for_each(|node| cluster.kill(node));
+    old.iter().chain(&[3, 4]).for_each(|node| cluster.kill(*node));
 
     let folder = tempfile::tempdir().unwrap();
     let data = |node: u64| cluster.data(node).to_str().unwrap().to_owned();
@@ -147,17 +158,18 @@ async fn the_second_region_is_recovered_with_a_hold_and_the_first_does_not_come_
         let found = recover(&["inspect", "--data-dir", &data(node), "-o", "json"], folder.path()).unwrap();
         std::fs::write(folder.path().join(format!("{node}.json")), found).unwrap();
     }
-    let said = recover(&["plan", "3.json", "4.json", "--lost", "1,2", "--hold", "--out", "plan.json"], folder.path()).unwrap();
+    let lost = old.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+    let said = recover(&["plan", "3.json", "4.json", "--lost", &lost, "--hold", "--out", "plan.json"], folder.path()).unwrap();
     assert!(said.contains("The cluster will be held"), "{said}");
     for node in [3, 4] {
         recover(&["apply", "--data-dir", &data(node), "plan.json"], folder.path()).unwrap();
     }
 
     // While no recovered node answers, the old ones wait.
-    [1, 2].into_iter().for_each(|node| cluster.restart(node));
-    eventually("the old region waits", || async { cluster.log(1).contains("waits for a majority of the 4 nodes").then_some(()) }).await;
+    old.iter().for_each(|node| cluster.restart(*node));
+    eventually("the old region waits", || async { cluster.log(1).contains(waiting).then_some(()) }).await;
     [3, 4].into_iter().for_each(|node| cluster.restart(node));
-    for node in [1, 2] {
+    for &node in old {
         assert_eq!(cluster.ended(node), Some(3), "{}", cluster.log(node));
         let log = cluster.log(node);
         assert!(!log.rsplit("\"starts\"").next().unwrap().contains("leadership"), "it has opened no replica: {log}");

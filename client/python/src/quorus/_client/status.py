@@ -12,6 +12,7 @@ from quorus._proto import standard
 # gRPC does not say whether it has made a status itself. These are the texts of those that it makes.
 _NOT_TRUSTED = re.compile("CERTIFICATE_VERIFY_FAILED|not in peer certificate|verification check failed", re.IGNORECASE)
 _NOT_GRPC = re.compile(r"http1\.x server|Received http2 header with status|NO_APPLICATION_PROTOCOL")
+PROXY_ANSWERED = "a proxy has answered with HTTP"
 _OF_PROXY = re.compile(r"Received http2 header with status: (408|413|429|5\d\d)")
 _BROKEN = re.compile("Stream removed|RST_STREAM|Socket closed|GOAWAY", re.IGNORECASE)
 
@@ -50,7 +51,7 @@ def decode(error: Any, node: Node) -> ApiError:
         return NoAnswer("UNAVAILABLE", text, reason="NOT_TRUSTED")
     if of_proxy := _OF_PROXY.search(message):
         if of_proxy[1] != "413":
-            return NoAnswer("UNAVAILABLE", f"{node}: a proxy has answered with HTTP {of_proxy[1]}")
+            return NoAnswer("UNAVAILABLE", f"{node}: {PROXY_ANSWERED} {of_proxy[1]}")
         text = "a proxy has refused the request as too large (HTTP 413); raise its limit"
         return ApiError("INVALID_ARGUMENT", f"{text}, in nginx `client_max_body_size`", reason="PAYLOAD_TOO_LARGE")
     if _NOT_GRPC.search(message):

@@ -322,7 +322,7 @@ class Driver:
             self._error = error
         elif is_new and self._distrusted >= len(self._cluster.nodes):
             self._error = Unavailable(error.message)
-        elif is_lasting or error.code in _HOPELESS:
+        elif is_lasting or error.code in _HOPELESS or status.PROXY_ANSWERED in error.message:
             self._tell("refusal", "no connection, trying the next node: %s", error.message)
         elif self._told not in ("silent", "refusal"):
             self._tell("outage", "no connection, trying the next node: %s", error.message)

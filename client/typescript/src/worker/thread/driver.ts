@@ -3,7 +3,7 @@ import { hostname } from "node:os";
 import { call } from "../../connection/call.js";
 import type { Endpoint } from "../../connection/endpoint.js";
 import { Nodes } from "../../connection/nodes.js";
-import { isLasting } from "../../connection/status.js";
+import { isLasting, PROXY_ANSWERED } from "../../connection/status.js";
 import { ApiError, ConfigurationError, messageOf, UnavailableError } from "../../errors.js";
 import { AccessService } from "../../gen/quorus/v1/access_pb.js";
 import type { Task, WorkerRegistered, WorkResponse } from "../../gen/quorus/v1/worker_pb.js";
@@ -217,7 +217,8 @@ export class Driver {
     if (isRevoked || (!this.#wasAccepted && (isRefusal || this.#lasting >= this.#nodes.all.length))) {
       void this.#stop(error);
     } else {
-      const trouble = isRefusal || this.#lasting > 0 ? "refusal" : "outage";
+      const isOfProxy = messageOf(error).includes(PROXY_ANSWERED);
+      const trouble = isRefusal || isOfProxy || this.#lasting > 0 ? "refusal" : "outage";
       this.#tell(trouble, `no connection, trying the next node: ${messageOf(error)}`);
     }
   }
