@@ -41,6 +41,7 @@ use quorus_node_state::{
 use quorus_node_workers::{executors::Outside, gateway::Gateway};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, ShardId, disk::Disk};
 use quorus_secrets::Secrets;
+use tokio::time::Instant;
 use tonic::{Request, Status, transport::Channel};
 
 use crate::{OpenRuns, internal::delivered_messages::DeliveredMessages};
@@ -179,12 +180,14 @@ impl ServiceContext {
             let is_older = || cluster.placements.get(&group.id()).is_some_and(|placement| placement.epoch > 1);
             (group.leadership().borrow().leader.is_none() && is_learner()) || (*group.applied().borrow() == 0 && is_older())
         };
-        self.host.group_of(shard).filter(|group| !joins(group))
+        self.host.group_of(shard).filter(|group| !joins(group) && group.is_whole_since(Instant::now()))
     }
 
-    /// Fails if one of these shards has left this node. Call it after reading them: a deleted replica reads as an empty one.
-    pub fn check_still_here(&self, shards: &[ShardId]) -> Result<(), Status> {
-        shards.iter().try_for_each(|shard| self.host.group_of(*shard).map(drop).ok_or_else(|| errors::no_leader(*shard)))
+    /// Fails if one of these shards has left this node, or was replaced by a snapshot during the request. Call it after reading
+    /// them: such a replica reads as an empty one.
+    pub fn check_still_here(&self, shards: &[ShardId], request_context: &RequestContext) -> Result<(), Status> {
+        let is_whole = |shard: ShardId| self.host.group_of(shard).is_some_and(|group| group.is_whole_since(request_context.began));
+        shards.iter().find(|shard| !is_whole(**shard)).map_or(Ok(()), |shard| Err(errors::no_leader(*shard)))
     }
 
     /// The definitions as they would be after these commands. Without commands, as this node knows them.

@@ -36,6 +36,8 @@ struct Known {
     as_of: Option<Instant>,
     /// True while a snapshot replaces the state, so that only a part of it is there.
     incomplete: bool,
+    /// When a snapshot last replaced the state.
+    replaced_at: Option<Instant>,
 }
 
 impl Default for Freshness {
@@ -55,12 +57,17 @@ impl Freshness {
 
     /// Records that a snapshot begins to replace the state.
     pub(crate) fn replacement_begins(&self) {
-        *self.known.lock() = Known { as_of: None, incomplete: true };
+        *self.known.lock() = Known { incomplete: true, ..Known::default() };
     }
 
     /// Records that the state is complete again.
     pub(crate) fn replacement_ended(&self) {
-        *self.known.lock() = Known::default();
+        *self.known.lock() = Known { replaced_at: Some(Instant::now()), ..Known::default() };
+    }
+
+    fn is_whole_since(&self, time: Instant) -> bool {
+        let known = self.known.lock();
+        !known.incomplete && known.replaced_at.is_none_or(|at| at < time)
     }
 
     /// The age of the state, at most. `None` if it is not known.
@@ -75,6 +82,11 @@ impl Freshness {
 }
 
 impl Group {
+    /// False if a snapshot replaces the state of this replica, or has done so since `time`. Reads have missed rows then.
+    pub fn is_whole_since(&self, time: Instant) -> bool {
+        self.inner().state().freshness().is_whole_since(time)
+    }
+
     /// Makes sure that the state of this replica is at most `max_age` old, and returns its age: the
     /// state includes everything that was committed before that.
     ///
@@ -141,5 +153,15 @@ mod tests {
         assert_eq!(freshness.age(), None);
         freshness.confirmed(Instant::now());
         assert_eq!(freshness.age(), Some(Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_learns_of_a_replacement_that_began_and_ended_meanwhile() {
+        let (freshness, began) = (Freshness::default(), Instant::now());
+        assert!(freshness.is_whole_since(began));
+        freshness.replacement_begins();
+        assert!(!freshness.is_whole_since(began + SECOND));
+        freshness.replacement_ended();
+        assert!(!freshness.is_whole_since(began) && freshness.is_whole_since(began + SECOND));
     }
 }

@@ -110,7 +110,9 @@ async fn gather(
             if left == 0 || runs_read >= RUNS_READ_MAX {
                 return page(approvals, &cursor);
             }
-            if let Some(next) = of_shard(context, &message, &cursor, left, &mut runs_read, &mut approvals)? {
+            let next = of_shard(context, &message, &cursor, left, &mut runs_read, &mut approvals)?;
+            context.check_still_here(&[shard], request_context)?;
+            if let Some(next) = next {
                 return page(approvals, &next);
             }
             if runs_read / RUNS_AT_ONCE > read_before / RUNS_AT_ONCE {
@@ -141,7 +143,6 @@ fn of_shard(
     };
     let (found, next) =
         waiting_approvals(&context.store(cursor.shard), &context.plans, cursor.place.as_ref(), wanted, limit, runs_read, show)?;
-    context.check_still_here(&[cursor.shard])?;
     approvals.extend(found);
     Ok(next.map(|place| Cursor { shard: cursor.shard, place: Some(place) }))
 }

@@ -73,7 +73,7 @@ async fn gather(
                 None => {
                     let mut part = of_shard(context, shard, &filter, place, (left, size_limit)).await?;
                     captions::add_to_dead_letters(&context.plans, &context.store(shard), &mut part.dead_letters);
-                    context.check_still_here(&[shard])?;
+                    context.check_still_here(&[shard], request_context)?;
                     part
                 }
                 Some(node) => {

@@ -122,7 +122,7 @@ impl Api {
         counted.times.extend(read_fresh_shards(&self.context, &here, request_context, message.max_staleness).await?);
         for shard in here {
             self.count_shard(shard, &filter, message.max, counted).await?;
-            self.context.check_still_here(&[shard])?;
+            self.context.check_still_here(&[shard], request_context)?;
         }
         for (node, shards) in elsewhere {
             if counted.more {

@@ -40,6 +40,8 @@ pub struct RequestContext {
     pub forwarded: bool,
     /// True if the request was relayed by a node that has no replica of this shard.
     pub relayed: bool,
+    /// When this node got the request.
+    pub began: Instant,
     /// When this node answers at the latest: slightly before the caller gives up.
     pub deadline: Instant,
     /// The numbers of the tries that this node makes.
@@ -57,6 +59,7 @@ impl RequestContext {
         Self {
             forwarded: metadata.contains_key(FORWARDED),
             relayed: metadata.contains_key(RELAYED),
+            began: Instant::now(),
             deadline: deadline(timeout.unwrap_or(DEADLINE_DEFAULT)),
             tries: Arc::new(CallTries::of(metadata)),
             metadata: metadata.clone(),

@@ -107,7 +107,7 @@ impl Page {
         if message.for_report {
             here.iter().try_for_each(|shard| self.removed.add_shard(&context.store(*shard), &filter))?;
         }
-        context.check_still_here(&here)?;
+        context.check_still_here(&here, request_context)?;
         let mut asked = Vec::new();
         for (node, shards) in elsewhere {
             let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;

@@ -21,7 +21,7 @@ pub async fn list(context: &ServiceContext, request_context: &RequestContext) ->
     for &shard in &here {
         names.extend(context.store(shard).namespaces().map_err(|error| errors::internal(&error))?);
     }
-    context.check_still_here(&here)?;
+    context.check_still_here(&here, request_context)?;
     let mut asked = Vec::new();
     for (node, shards) in elsewhere {
         let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
