@@ -4,11 +4,7 @@
 //! The driver only remembers when to look at each schedule, which it can find out again.
 //! [`super::decide`] makes the decisions, and group 0 stores the state.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
 use quorus_node_base::{clock::bound::UntrustedClock, observe::names};
@@ -29,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::{
+    agenda::Agenda,
     decide::{self, Decision, DecisionInput},
     firing, missing,
 };
@@ -104,18 +101,6 @@ struct Driver {
     term: Term,
 }
 
-/// When to check a schedule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
-    /// Check the schedule only after its next change.
-    Never,
-    /// Look at the schedule at this time, or earlier if it changes.
-    At(Timestamp),
-    /// A task is working on the schedule now. True if the schedule has changed since the task
-    /// began.
-    Now(bool),
-}
-
 impl Driver {
     /// Runs the schedules. Returns only if group 0 has stopped on this node.
     async fn run(&self) {
@@ -125,8 +110,8 @@ impl Driver {
             tracing::debug!(%error, "schedules wait for group 0");
             tokio::time::sleep(TRY_AGAIN).await;
         }
-        let mut agenda: BTreeMap<ScheduleKey, Turn> = BTreeMap::new();
-        let mut work: JoinSet<(ScheduleKey, Turn)> = JoinSet::new();
+        let mut agenda = Agenda::default();
+        let mut work: JoinSet<(ScheduleKey, Option<Timestamp>)> = JoinSet::new();
         let mut stale = true;
         loop {
             if std::mem::take(&mut stale) {
@@ -134,28 +119,25 @@ impl Driver {
                 self.read_agenda(&mut agenda).await;
             }
             let now = self.context.clock.now();
-            let due = agenda.iter().filter(|(_, turn)| matches!(turn, Turn::At(time) if *time <= now)).map(|(key, _)| key.clone());
-            for key in due.take(AT_WORK_MAX.saturating_sub(work.len())).collect::<Vec<_>>() {
-                agenda.insert(key.clone(), Turn::Now(false));
+            while work.len() < AT_WORK_MAX
+                && let Some(key) = agenda.begin(now)
+            {
                 let driver = self.clone();
                 work.spawn(async move {
-                    let turn = driver.look_at(&key).await;
-                    (key, turn)
+                    let next = driver.look_at(&key).await;
+                    (key, next)
                 });
             }
-            let sleep = if work.len() < AT_WORK_MAX { sleep_until(&agenda, self.context.clock.now()) } else { SLEEP_MAX };
+            let next = agenda.next_time().filter(|_| work.len() < AT_WORK_MAX);
+            let sleep = next.map_or(SLEEP_MAX, |time| self.context.clock.now().until(time).min(SLEEP_MAX));
             tokio::select! {
                 Some(done) = work.join_next() => match done {
-                    Ok((key, next)) => {
-                        let next = if agenda.get(&key) == Some(&Turn::Now(true)) { Turn::At(now) } else { next };
-                        agenda.entry(key).and_modify(|turn| *turn = next);
-                    }
+                    Ok((key, next)) => agenda.end(key, next),
                     // It is unknown which task has panicked. So all schedules that are being handled get another
                     // turn. That does no harm, because only one of two decisions is recorded.
                     Err(_) => {
                         self.context.host.tasks().part_panicked(Restartable::Schedules);
-                        let later = Turn::At(Timestamp(now.0 + i64::try_from(AFTER_FAULT.as_millis()).unwrap_or(0)));
-                        agenda.values_mut().filter(|turn| matches!(turn, Turn::Now(_))).for_each(|turn| *turn = later);
+                        agenda.repeat_checks(Timestamp(now.0 + i64::try_from(AFTER_FAULT.as_millis()).unwrap_or(0)));
                     }
                 },
                 changed = changes.changed() => {
@@ -170,7 +152,7 @@ impl Driver {
     }
 
     /// Makes the driver check every schedule now.
-    async fn read_agenda(&self, agenda: &mut BTreeMap<ScheduleKey, Turn>) {
+    async fn read_agenda(&self, agenda: &mut Agenda) {
         let keys = match self.context.system.schedule_keys() {
             Ok(keys) => keys,
             Err(error) => {
@@ -179,25 +161,19 @@ impl Driver {
                 return;
             }
         };
-        let now = self.context.clock.now();
-        let keys: BTreeSet<ScheduleKey> = keys.into_iter().collect();
-        agenda.retain(|key, _| keys.contains(key));
         metrics::gauge!(names::SCHEDULES).set(keys.len() as f64);
-        for key in keys {
-            let turn = agenda.entry(key).or_insert(Turn::Never);
-            *turn = if matches!(turn, Turn::Now(_)) { Turn::Now(true) } else { Turn::At(now) };
-        }
+        agenda.check_all(keys);
     }
 
     /// Makes the decisions about a schedule that are due, and starts its runs. Returns when to check the schedule
     /// again.
-    async fn look_at(&self, key: &ScheduleKey) -> Turn {
-        let soon = |pause: Duration| Turn::At(Timestamp(self.context.clock.now().0 + i64::try_from(pause.as_millis()).unwrap_or(0)));
+    async fn look_at(&self, key: &ScheduleKey) -> Option<Timestamp> {
+        let soon = |pause: Duration| Some(Timestamp(self.context.clock.now().0 + i64::try_from(pause.as_millis()).unwrap_or(0)));
         for _ in 0..ROUNDS_MAX {
             match self.round(key).await {
                 Ok(Round::Again) => {}
                 Ok(Round::Wait(pause)) => return soon(pause),
-                Ok(Round::Until(turn)) => return turn,
+                Ok(Round::Until(next)) => return next,
                 Err(error) => {
                     tracing::error!(namespace = key.namespace, schedule = key.name, %error, "a schedule can't be handled");
                     return soon(AFTER_FAULT);
@@ -209,7 +185,7 @@ impl Driver {
 
     async fn round(&self, key: &ScheduleKey) -> Result<Round, String> {
         let system = &self.context.system;
-        let Some(state) = system.schedule(key).map_err(|error| error.to_string())? else { return Ok(Round::Until(Turn::Never)) };
+        let Some(state) = system.schedule(key).map_err(|error| error.to_string())? else { return Ok(Round::Until(None)) };
         let (schedule, definition) = system.schedule_definition(state.definition.clone())?;
         let (starting, waiting) = firing::on_their_way(system, key, &state).map_err(|error| error.to_string())?;
         let stuck = !starting.is_empty();
@@ -252,8 +228,7 @@ impl Driver {
         Ok(match wake {
             _ if stuck => Round::Wait(TRY_AGAIN),
             _ if blocked => Round::Wait(LOOK_AT_RUNS.min(wake.map_or(LOOK_AT_RUNS, |wake| now.until(wake)))),
-            Some(wake) => Round::Until(Turn::At(wake)),
-            None => Round::Until(Turn::Never),
+            _ => Round::Until(wake),
         })
     }
 
@@ -302,7 +277,7 @@ impl Driver {
             }
         };
         match SystemAnswer::decode(proposed.answer).map_err(|error| error.to_string())? {
-            SystemAnswer::Schedule(changed) if changed.verdict() == Verdict::Unknown => Ok(Round::Until(Turn::Never)),
+            SystemAnswer::Schedule(changed) if changed.verdict() == Verdict::Unknown => Ok(Round::Until(None)),
             // If the schedule was changed in the meantime, nothing was recorded. The next round
             // decides again, from the new state.
             _ => Ok(Round::Again),
@@ -325,15 +300,8 @@ pub(super) fn recorded(key: &ScheduleKey, decision: DecideFirings) -> SystemComm
 enum Round {
     Again,
     Wait(Duration),
-    Until(Turn),
-}
-
-fn sleep_until(agenda: &BTreeMap<ScheduleKey, Turn>, now: Timestamp) -> Duration {
-    let times = agenda.values().filter_map(|turn| match turn {
-        Turn::At(time) => Some(now.until(*time)),
-        Turn::Never | Turn::Now(_) => None,
-    });
-    times.min().unwrap_or(SLEEP_MAX).min(SLEEP_MAX)
+    /// Check the schedule at this time. `None`: only after its next change.
+    Until(Option<Timestamp>),
 }
 
 /// Counts the firings of a decision that have a final status.

@@ -6,6 +6,7 @@
 //! What users write is checked and compiled in [`quorus_node_request::definitions`]. Reading order:
 //! - [`mod@decide`]: which firings start, wait or are skipped now. Without I/O.
 //! - [`driver`]: records decisions in group 0, and then starts the runs.
+//! - [`agenda`]: when the driver checks each schedule.
 //! - [`firing`]: starts the run of a recorded firing.
 //! - [`backfill`]: the range of a backfill, the ids of its runs, and how it is cancelled.
 //! - [`missing`]: detects firings that should have started a run and did not.
@@ -22,6 +23,7 @@
 //! Invariant: in a secure cluster, a firing starts its run only if the owner of the schedule has the
 //! permission at that moment.
 
+mod agenda;
 pub mod backfill;
 pub mod decide;
 mod driver;
