@@ -162,6 +162,9 @@ async fn a_wait_that_outlasts_its_token_says_that_the_run_goes_on() {
     ] {
         let (code, told) = person.quorus(&["runs", "wait", "r1", "-n", "shop"], &[variable]).await;
         assert!(code == 4 && told.contains(remedy), "{told}");
-        assert!(told.contains("this ends only the wait, not run r1; once you have access, wait again with `quorus runs wait r1 -n shop`"), "{told}");
+        assert!(
+            told.contains("this ends only the wait, not run r1; once you have access, wait again with `quorus runs wait r1 -n shop`"),
+            "{told}"
+        );
     }
 }

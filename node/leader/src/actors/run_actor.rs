@@ -114,7 +114,7 @@ impl Actor for RunActor {
                 myself.stop(None);
                 return Ok(());
             }
-            let is_start = matches!(requests[..], [Request { ask: Ask::Start(_), .. }]);
+            let was_woken = matches!(requests[..], [Request { ask: Ask::Start(_) | Ask::Command(Command::FireTimer { .. }), .. }]);
             for _ in 0..STALE_MAX {
                 requests = state.turn(requests).await?;
                 if requests.is_empty() {
@@ -125,7 +125,7 @@ impl Actor for RunActor {
             if !requests.is_empty() {
                 tracing::error!(run = %state.with.key, "a decision was stale {STALE_MAX} times in one term; its requests are dropped");
             }
-            if state.expects_nothing(is_start) && state.with.led.close_if_empty(&state.with.key) {
+            if state.expects_nothing(was_woken) && state.with.led.close_if_empty(&state.with.key) {
                 myself.stop(None);
                 return Ok(());
             }
@@ -134,11 +134,11 @@ impl Actor for RunActor {
 }
 
 impl RunState {
-    /// True if the run is not worth its memory: it has ended, or it has just started on a crowded node and only waits.
-    fn expects_nothing(&self, has_just_started: bool) -> bool {
+    /// True if the run is not worth its memory: it has ended, or it only waits on a crowded node, after its start or a timer.
+    fn expects_nothing(&self, was_woken: bool) -> bool {
         let Some(run) = &self.run else { return false };
         let has_tasks = || run.open_steps().any(|(_, step)| matches!(step.status, StepStatus::Queued | StepStatus::Leased));
-        run.head().status.is_final() || (has_just_started && self.with.context.is_crowded() && !has_tasks())
+        run.head().status.is_final() || (was_woken && self.with.context.is_crowded() && !has_tasks())
     }
 
     /// Decides requests and carries out the decisions. Returns the requests that have to be decided

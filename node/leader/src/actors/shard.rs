@@ -31,7 +31,7 @@ use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
 use quorus_tasks::SHARD_ACTORS;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::DropGuard;
 
 use super::{
@@ -42,7 +42,7 @@ use super::{
     proposer::Proposer,
     retention::{Purger, PurgerState, Retention},
     run_actor::{RunActor, RunArguments},
-    timers::{TimerMessage, Timers, TimersArguments},
+    timers::{self, TimerMessage, Timers, TimersArguments},
 };
 use crate::{
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
@@ -126,6 +126,7 @@ pub struct LedGroup {
     pub(crate) term: u64,
     proposer: Proposer,
     pauses: Pauses,
+    timer_permits: Arc<Semaphore>,
     _pause_task: DropGuard,
 }
 
@@ -133,7 +134,9 @@ impl LedGroup {
     /// Starts the tasks of a leadership. This node has won the election.
     pub(crate) fn start(group: Group, term: u64, context: &LeaderContext) -> Self {
         let (pauses, pause_task) = Pauses::start(context.system.clone(), context.port.clone());
+        let (shards, all) = (group.shards(), context.system.cluster().map_or(1, |cluster| cluster.shard_count));
         Self {
+            timer_permits: timers::permits(shards.end - shards.start, all),
             proposer: Proposer::start(group.clone(), term, context.system.clone(), context.port.tasks()),
             group,
             term,
@@ -285,7 +288,8 @@ impl ShardState {
         };
         Actor::spawn_linked(None, Purger, with, myself.get_cell()).await?;
         let ranges = self.context.system.timer_shifts().ranges();
-        let with = TimersArguments { led: led.clone(), store: store.clone(), clock: self.context.clock.clone(), dispatcher, ranges };
+        let (clock, permits) = (self.context.clock.clone(), self.led_group.timer_permits.clone());
+        let with = TimersArguments { led: led.clone(), store: store.clone(), clock, dispatcher, permits, ranges };
         let (timers, _) = Actor::spawn_linked(None, Timers, with, myself.get_cell()).await?;
         let (outbox, entries) = OutboxSender::new();
         let election_max = self.context.dispatcher.times().election_max;

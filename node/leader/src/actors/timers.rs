@@ -2,7 +2,8 @@
 //! there is one sleep until the next of them.
 //!
 //! Invariants:
-//! - Memory does not grow with the number of timers.
+//! - Memory does not grow with the number of timers, even if all are due. A timer fires only with a permit of its group, which
+//!   it holds until its run has decided.
 //! - A timer fires as a command, which the run actor checks against the state of the run. So a
 //!   timer that fires twice changes nothing the second time.
 //! - A timer that this leadership did not arm waits `clock_offset_max` longer, since the clock of
@@ -11,12 +12,13 @@
 //!   reconnect to this leader.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
 
-use quorus_engine::{Command, Millis, RunUid, TimerKind, Timestamp};
+use quorus_engine::{Command, Millis, TimerKind, Timestamp};
 use quorus_node_base::clock::Clock;
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
@@ -24,9 +26,12 @@ use quorus_node_state::{
     system::ShiftedRange,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::time::Instant;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 
-use super::scan::{Cursor, PAGE, ScanEnd, ScanStart};
+use super::scan::{DueTimers, ScanStart, Verdict};
 use crate::{
     dispatch::Dispatcher,
     mailboxes::{Ask, LedShard, Reply, Request},
@@ -38,19 +43,31 @@ const FIRE_AGAIN: Duration = Duration::from_secs(5);
 /// How many timers of this leadership are remembered as its own. If there are more, the ones due
 /// last are forgotten: they fire `clock_offset_max` late, as timers of other leaders do.
 const OWN_MAX: usize = 10_000;
-/// [`OWN_MAX`] and [`CATCH_UP_PAUSE`] are for a group with up to this many shards. More shards share them.
+/// [`OWN_MAX`] and [`SCAN_PAUSE`] are for a group with up to this many shards. More shards share them.
 const SHARDS_PER_LIMIT: u32 = 8;
 /// Pause before the next check for due timers while this leader has no quorum, and so can decide nothing.
 const NO_QUORUM_PAUSE: Duration = Duration::from_millis(500);
-/// Pause after a scan that found as many timers as it may, so that other work gets time after a
-/// failover.
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
-/// Pause before the next scan starts from the first timer again, if the last scan started in the
-/// middle.
-const WRAP_PAUSE: Duration = Duration::from_millis(200);
+/// How many timers a shard reads at a time.
+const READ_AT_ONCE: usize = 512;
+/// Pause after a scan that has read as many timers as it may, so that other work gets time.
+const SCAN_PAUSE: Duration = Duration::from_millis(20);
+/// For how long timers are fired before the index is read again.
+const FIRE_FOR: Duration = Duration::from_millis(20);
+/// While a namespace is behind, the scan begins anew at most this often, because it has to pass all timers that are due.
+const RESTART_BEHIND: Duration = Duration::from_secs(60);
+/// How many timers of a cluster may wait for their decisions at a time. Admission takes twice as many runs for an overload.
+const FIRED_MAX: u32 = 256;
+/// Each group gets its part of [`FIRED_MAX`], but at least this many.
+const FIRED_MIN: u32 = 32;
 /// The longest sleep. The search for the next timer ends there, because it passes deleted timers that are not merged away yet.
 /// A timeout of a day leaves one for each attempt.
 const AHEAD: Millis = Millis(60_000);
+
+/// The permits to fire timers, for a group with `shards` of the cluster's `all` shards. Groups share none, so one without a
+/// quorum stops no other.
+pub(super) fn permits(shards: u32, all: u32) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new((FIRED_MAX * shards / all.max(1)).clamp(FIRED_MIN, FIRED_MAX) as usize))
+}
 
 /// The actor that fires the timers of a shard.
 pub(crate) struct Timers;
@@ -69,6 +86,8 @@ pub(crate) struct TimersArguments {
     pub store: ShardStore,
     pub clock: Arc<dyn Clock>,
     pub dispatcher: Dispatcher,
+    /// See [`permits`].
+    pub permits: Arc<Semaphore>,
     /// Timers that were due while the cluster was held fire later. The ranges cover all due times, in order, and each
     /// says by how much its timers move.
     pub ranges: Vec<ShiftedRange>,
@@ -83,10 +102,18 @@ pub(crate) struct TimersState {
     fired: BTreeMap<Timer, Instant>,
     /// Timers that this leadership armed, by its own clock.
     own: BTreeSet<Timer>,
-    /// The position in the index at which the next scan begins.
-    cursor: Cursor,
-    /// Where a scan begins if the cursor has no position.
+    /// The due timers of each range.
+    due: Vec<DueTimers>,
+    /// Where a new scan begins.
     start: ScanStart,
+    /// Set until a new scan has reached the present: the earliest due time that it has met.
+    earliest: Option<Timestamp>,
+    /// When the scan last began anew.
+    restarted_at: Instant,
+    /// When the scan has to begin anew, for timers that it has passed and that may still be there.
+    restart_at: Instant,
+    /// When the scan may go on.
+    scan_at: Instant,
     /// Number of the current sleep. The end of an earlier sleep is ignored.
     sleep: u64,
     /// When the current sleep ends; `None` while there is none.
@@ -110,14 +137,18 @@ impl Actor for Timers {
 
     async fn pre_start(&self, myself: ActorRef<TimerMessage>, with: TimersArguments) -> Result<TimersState, ActorProcessingErr> {
         myself.cast(TimerMessage::Look(0))?;
-        let shards = with.led.group.shards();
+        let (shards, now) = (with.led.group.shards(), Instant::now());
         Ok(TimersState {
             parts: (shards.end - shards.start).div_ceil(SHARDS_PER_LIMIT),
+            due: with.ranges.iter().map(|range| DueTimers::new(range.first)).collect(),
             with,
             fired: BTreeMap::new(),
             own: BTreeSet::new(),
-            cursor: Cursor::default(),
             start: ScanStart::new(),
+            earliest: None,
+            restarted_at: now,
+            restart_at: now,
+            scan_at: now,
             sleep: 0,
             wakes_at: None,
             sleeper: None,
@@ -134,6 +165,9 @@ impl Actor for Timers {
             TimerMessage::Armed(timer) => {
                 let left = state.until(timer.due);
                 state.start.added(timer.due);
+                if let Some((_, due)) = state.with.ranges.iter().zip(&mut state.due).find(|(range, _)| timer.due <= range.last) {
+                    due.scan_from(timer.due);
+                }
                 state.own.insert(timer);
                 if state.own.len() > OWN_MAX / state.parts as usize {
                     state.own.pop_last();
@@ -142,7 +176,7 @@ impl Actor for Timers {
             }
             TimerMessage::Look(sleep) if sleep == state.sleep => {
                 state.wakes_at = None;
-                let next = state.look()?;
+                let next = state.look().await?;
                 state.sleep_for(&myself, next);
             }
             TimerMessage::Look(_) => {}
@@ -153,7 +187,7 @@ impl Actor for Timers {
 
 impl TimersState {
     /// Fires the timers that are due. Returns how long to sleep.
-    fn look(&mut self) -> Result<Duration, StoreError> {
+    async fn look(&mut self) -> Result<Duration, StoreError> {
         if !self.with.led.has_quorum(self.with.dispatcher.times().election_max) {
             return Ok(NO_QUORUM_PAUSE);
         }
@@ -164,60 +198,116 @@ impl TimersState {
         while self.own.first().is_some_and(|timer| timer.due < long_gone) {
             self.own.pop_first();
         }
+        if self.next_restart() <= now {
+            self.restart(now, wall);
+        }
+        let read_in = self.read(now, wall)?;
+        let read_at = Instant::now() + read_in;
+        let fire_in = self.fire_ready(now + FIRE_FOR).await;
+        let refill_in = self.due.iter().any(DueTimers::needs_refill).then_some(Duration::ZERO);
+        let next = read_at.min(self.next_restart()).saturating_duration_since(Instant::now());
+        Ok(fire_in.into_iter().chain(refill_in).fold(next, Duration::min))
+    }
+
+    fn next_restart(&self) -> Instant {
+        let is_behind = self.earliest.is_some() || self.due.iter().any(DueTimers::is_behind);
+        if is_behind { self.restarted_at + RESTART_BEHIND } else { self.restart_at }
+    }
+
+    fn restart(&mut self, now: Instant, wall: Timestamp) {
+        let since = self.start.next();
+        self.with.ranges.iter().zip(&mut self.due).for_each(|(range, due)| due.scan_from(range.first.max(since)));
+        (self.earliest, self.restarted_at, self.restart_at) = (Some(wall), now, now + Duration::from_millis(AHEAD.0));
+    }
+
+    /// Reads due timers into memory. Returns when there is more to read.
+    fn read(&mut self, now: Instant, wall: Timestamp) -> Result<Duration, StoreError> {
+        let TimersArguments { store, ranges, .. } = &self.with;
+        let (may_scan, mut is_scanned, mut is_refilled) = (self.scan_at <= now, true, true);
+        let earliest = Cell::new(wall);
+        for (range, due) in ranges.iter().zip(&mut self.due) {
+            // Moved timers that are not due yet are not read, because there may be very many.
+            let until = range.due_until(wall);
+            let index = |after: &Timer, most| {
+                let page = store.timers_after(Some(after), until, most)?;
+                earliest.set(page.first().map_or(wall, |first| first.timer.due).min(earliest.get()));
+                Ok(page)
+            };
+            is_scanned &= may_scan && due.scan(index, until.max(range.first), READ_AT_ONCE)?;
+            is_refilled &= due.refill(index, READ_AT_ONCE)?;
+        }
+        self.earliest = self.earliest.map(|known| known.min(earliest.get()));
+        if may_scan && !is_scanned {
+            self.scan_at = now + SCAN_PAUSE * self.parts;
+        }
+        if !is_scanned || !is_refilled {
+            return Ok(if is_refilled { self.scan_at - now } else { Duration::ZERO });
+        }
+        let unread = || ranges.iter().filter(|range| range.due_until(wall) < range.last);
+        if let Some(earliest) = self.earliest.take() {
+            self.start.empty_before(unread().fold(earliest, |earliest, range| earliest.min(range.due_until(wall))));
+        }
         let mut next = Duration::from_millis(AHEAD.0);
-        let mut sooner = |left: Duration| next = next.min(left);
-        let (mut cursor, since) = (std::mem::take(&mut self.cursor), self.start.next());
-        let mut earliest = wall;
-        let (store, ranges, fired) = (self.with.store.clone(), &self.with.ranges, &self.fired);
-        let scan = cursor.scan(
-            |after| due_after(&store, ranges, after.or(Some(&before_all_at(since))), wall),
-            |timer| {
-                earliest = earliest.min(timer.due);
-                let left = self.left(timer);
-                let inherited = || self.with.dispatcher.inherited_until(timer.uid).filter(|_| ends_attempts(timer.kind));
-                let stopping = timer.step.as_ref().filter(|_| timer.kind == TimerKind::CancelGrace);
-                let stopping = stopping.and_then(|step| self.with.dispatcher.stopping_until(timer.uid, step));
-                let waits_until = fired.get(timer).copied().or_else(inherited).max(stopping).filter(|until| *until > now);
-                waits_until.map(|until| until - now).or_else(|| Some(left).filter(|left| *left > Duration::ZERO))
-            },
-        );
-        self.cursor = cursor;
-        let scan = scan?;
-        if scan.is_from_start {
-            // Moved timers that are not due yet were not read.
-            let unread = self.with.ranges.iter().map(|range| (range.due_until(wall), range.last)).filter(|(read, last)| read < last);
-            self.start.empty_before(unread.fold(earliest, |earliest, (read, _)| earliest.min(read)));
-        }
-        if !scan.due.is_empty() {
-            sooner(FIRE_AGAIN);
-        }
-        for entry in scan.due {
-            self.fire(&RunKey::new(&entry.namespace, &entry.run_id), entry.timer, now);
-        }
-        if let Some(left) = scan.next {
-            sooner(left);
-        }
-        match scan.end {
-            ScanEnd::More => sooner(CATCH_UP_PAUSE * self.parts),
-            // This scan did not start with the first timer, so timers before its start may be due.
-            ScanEnd::Last => sooner(WRAP_PAUSE),
-            ScanEnd::All => {
-                for range in self.with.ranges.iter().filter(|range| range.due_until(wall) < range.last) {
-                    let before = Timestamp(range.first.0.saturating_sub(1)).max(range.due_until(wall));
-                    if let Some(timer) = self.with.store.next_timer_after(before, range.due_until(wall.plus(AHEAD)))? {
-                        sooner(self.left(&timer));
-                    }
-                }
+        for range in unread() {
+            let before = Timestamp(range.first.0.saturating_sub(1)).max(range.due_until(wall));
+            if let Some(timer) = store.next_timer_after(before, range.due_until(wall.plus(AHEAD)))? {
+                next = next.min(self.left(&timer));
             }
         }
         Ok(next)
     }
 
-    fn fire(&mut self, key: &RunKey, timer: Timer, now: Instant) {
+    /// Fires the timers that are in memory, but not for longer than `until`. Returns when the next of them may fire.
+    async fn fire_ready(&mut self, until: Instant) -> Option<Duration> {
+        let mut turn = 0;
+        while self.due.iter().any(DueTimers::has_ready) {
+            let permit = Arc::clone(&self.with.permits).acquire_owned().await.ok()?;
+            let now = Instant::now();
+            turn += 1;
+            match self.take(turn, now) {
+                Ok(entry) => self.fire(entry, permit, now),
+                Err(kept_for) => return kept_for,
+            }
+            if now >= until {
+                return Some(Duration::ZERO);
+            }
+        }
+        None
+    }
+
+    /// Takes a timer that may fire now. The ranges take turns. Without one, returns the shortest wait of those in memory.
+    fn take(&mut self, turn: usize, now: Instant) -> Result<TimerEntry, Option<Duration>> {
+        let (mut due, mut restart_at, mut kept_for) = (std::mem::take(&mut self.due), self.restart_at, None::<Duration>);
+        let dispatcher = &self.with.dispatcher;
+        let mut judge = |timer: &Timer| {
+            let inherited = || dispatcher.inherited_until(timer.uid).filter(|_| ends_attempts(timer.kind));
+            let stopping = timer.step.as_ref().filter(|_| timer.kind == TimerKind::CancelGrace);
+            let stopping = stopping.and_then(|step| dispatcher.stopping_until(timer.uid, step));
+            let waits_until = self.fired.get(timer).copied().or_else(inherited).max(stopping).filter(|until| *until > now);
+            let left = self.left(timer);
+            if waits_until.is_some() || left > dispatcher.times().clock_offset_max {
+                restart_at = restart_at.min(waits_until.unwrap_or(now + left));
+                Verdict::Forget
+            } else if left > Duration::ZERO {
+                kept_for = Some(kept_for.map_or(left, |kept_for| kept_for.min(left)));
+                Verdict::Keep
+            } else {
+                Verdict::Fire
+            }
+        };
+        let count = due.len();
+        let found = (turn..turn + count).find_map(|range| due[range % count].take(&mut judge));
+        (self.due, self.restart_at) = (due, restart_at);
+        found.ok_or(kept_for)
+    }
+
+    fn fire(&mut self, TimerEntry { timer, namespace, run_id }: TimerEntry, permit: OwnedSemaphorePermit, now: Instant) {
         let command = Command::FireTimer { step: timer.step.clone(), kind: timer.kind, due: timer.due };
-        let request = Request { uid: Some(timer.uid), ask: Ask::Command(command), credit: None, reply: Reply::nobody(), permit: None };
-        self.with.led.deliver(key, request);
+        let reply = Reply::within(move |_| drop(permit));
+        let request = Request { uid: Some(timer.uid), ask: Ask::Command(command), credit: None, reply, permit: None };
+        self.with.led.deliver(&RunKey::new(&namespace, &run_id), request);
         self.fired.insert(timer, now + FIRE_AGAIN);
+        self.restart_at = self.restart_at.min(now + FIRE_AGAIN);
     }
 
     /// Returns how long a timer has to wait by this node's clock, with the tolerance for timers of
@@ -255,28 +345,6 @@ impl TimersState {
         });
         self.sleeper = Some(sleeper.abort_handle());
     }
-}
-
-/// Returns at most [`PAGE`] timers after `after` that are due. Moved timers that are not due yet are not read,
-/// because there may be very many.
-fn due_after(store: &ShardStore, ranges: &[ShiftedRange], after: Option<&Timer>, wall: Timestamp) -> Result<Vec<TimerEntry>, StoreError> {
-    let mut timers = Vec::new();
-    for (number, range) in ranges.iter().enumerate() {
-        let first = before_all_at(range.first);
-        let after = after.filter(|after| **after > first).or(Some(&first).filter(|_| number > 0));
-        let found = store.timers_after(after, range.due_until(wall), PAGE - timers.len())?;
-        if timers.is_empty() {
-            timers = found;
-        } else {
-            timers.extend(found);
-        }
-    }
-    Ok(timers)
-}
-
-/// A position in the index before all timers that are due at this time. No run has its uid.
-fn before_all_at(due: Timestamp) -> Timer {
-    Timer { due, uid: RunUid(0), kind: TimerKind::RunTimeout, step: None }
 }
 
 /// Returns true for timers that can end a running attempt.

@@ -3,5 +3,5 @@
 mod due;
 mod start;
 
-pub(super) use due::{Cursor, PAGE, ScanEnd};
+pub(super) use due::{DueTimers, Verdict};
 pub(super) use start::ScanStart;
