@@ -26,6 +26,7 @@ impl Node {
     pub(super) async fn open_groups(&self) -> Result<Vec<Group>, Error> {
         let Self { config, context, member, nodes, folder, ready, .. } = self;
         let recorded = context.system.cluster().unwrap_or_default();
+        // After a recovery, the record still has the lost nodes, and `nodes` does not.
         let needs_other_region = config.start_needs_other_region && recorded.two_regions().is_some();
         let is_needed = |node: &u64| needs_other_region && recorded.region_of(*node) != recorded.region_of(config.node.id);
         let witnesses = folder::Witnesses {
@@ -33,7 +34,7 @@ impl Node {
             configured: config.peers.keys().copied().collect(),
             remainders: recorded.remainders(),
             needs_running: recorded.two_regions().is_some(),
-            other_region: recorded.nodes.keys().copied().filter(is_needed).collect(),
+            other_region: nodes.iter().copied().filter(is_needed).collect(),
         };
         folder::confirm(folder, &member.cluster_id, &witnesses, &context.peers, ready).await?;
         self.open_system_group().await?;
