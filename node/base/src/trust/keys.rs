@@ -75,7 +75,7 @@ impl Trust {
         Ok(())
     }
 
-    /// Makes a certificate for this node if it has none, if a third of its time is left, or if another
+    /// Makes a certificate for this node if it has none, if a third of its time is left, or if a newer
     /// issuer signs now. `signer` is the number of that issuer; `None` for the newest one. Returns true if
     /// the certificate is new.
     ///
@@ -88,6 +88,8 @@ impl Trust {
         }
         let mut state = self.0.state.lock();
         let Some(roots) = state.roots.clone() else { return Ok(false) };
+        // After a crash, the record of group 0 can be older than the certificate. The other nodes may have dropped its signer.
+        let signer = signer.map(|signer| state.own.as_ref().map_or(signer, |own| own.signed_by.max(signer)));
         let signs = |number: &u32, issuer: &Issuer| issuer.key.is_some() && signer.is_none_or(|signer| *number <= signer);
         let newest = state.issuers.iter().rev().find(|(number, issuer)| signs(number, issuer));
         let (number, issuer) = newest.map(|(number, issuer)| (*number, issuer)).ok_or(Error::NoIssuer)?;

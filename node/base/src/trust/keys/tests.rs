@@ -60,6 +60,10 @@ fn a_node_signs_with_the_new_issuer_only_when_told_to() {
     assert_eq!(node.progress(), (2, 1));
     assert!(node.certify(1, Some(2), NOW).unwrap());
     assert_eq!(node.progress(), (2, 2));
+    let restarted = trust(folder.path());
+    assert!(!restarted.certify(1, Some(1), NOW).unwrap(), "a record from before a crash does not bring the old issuer back");
+    assert!(restarted.certify(1, Some(1), later(20)).unwrap());
+    assert_eq!(restarted.progress(), (2, 2));
     // Group 0 lists only the second certificate issuer, so the node deletes the first one.
     let second = node.issuer(2).unwrap();
     node.follow(Security::Secure, BTreeSet::from([1]), &BTreeMap::from([(2, second.as_slice())]), None).unwrap();
