@@ -55,7 +55,7 @@ impl Agenda {
         }
     }
 
-    /// Takes all checks as ended, and repeats them at this time.
+    /// Forgets the checks that are under way, and repeats them at this time.
     pub(super) fn repeat_checks(&mut self, time: Timestamp) {
         self.waiting.extend(std::mem::take(&mut self.at_work).into_keys().map(|key| (time, key)));
     }

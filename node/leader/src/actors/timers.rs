@@ -53,9 +53,9 @@ const READ_AT_ONCE: usize = 512;
 const SCAN_PAUSE: Duration = Duration::from_millis(20);
 /// For how long timers are fired before the index is read again.
 const FIRE_FOR: Duration = Duration::from_millis(20);
-/// While a namespace is behind, the scan begins anew at most this often, because it has to pass all timers that are due.
+/// Pause between two restarts of the scan while a namespace is behind. Each restart reads all due timers again.
 const RESTART_BEHIND: Duration = Duration::from_secs(60);
-/// How many timers of a cluster may wait for their decisions at a time. Admission takes twice as many runs for an overload.
+/// How many timers of a cluster may wait for their decisions at a time. Admission sees a backlog only from twice this number on.
 const FIRED_MAX: u32 = 256;
 /// Each group gets its part of [`FIRED_MAX`], but at least this many.
 const FIRED_MIN: u32 = 32;
@@ -108,9 +108,9 @@ pub(crate) struct TimersState {
     start: ScanStart,
     /// Set until a new scan has reached the present: the earliest due time that it has met.
     earliest: Option<Timestamp>,
-    /// When the scan last began anew.
+    /// When the scan last restarted from the earliest timer.
     restarted_at: Instant,
-    /// When the scan has to begin anew, for timers that it has passed and that may still be there.
+    /// When the scan restarts. It then finds the timers whose command has failed, or that had to wait for a worker.
     restart_at: Instant,
     /// When the scan may go on.
     scan_at: Instant,

@@ -16,7 +16,7 @@ const POSITIONS_MAX: usize = 8;
 /// The name of the shared position. No namespace has it.
 const SHARED: &str = "";
 
-/// Returns at most so many due timers after the given one, in order.
+/// Reads a page of due timers, in order. The arguments are the position before the page, and its maximum length.
 pub(in crate::actors) trait Index: Fn(&Timer, usize) -> Result<Vec<TimerEntry>, StoreError> {}
 
 impl<F: Fn(&Timer, usize) -> Result<Vec<TimerEntry>, StoreError>> Index for F {}
