@@ -234,6 +234,16 @@ def test_calls_pass_a_frozen_node_behind_nginx(stack, tmp_path):
     assert "passed" in checked(run([QUORUS, "runs", "describe", "passed"], proxy.variables))
 
 
+def test_haproxy_takes_a_frozen_node_for_dead(stack, tmp_path):
+    cluster = start_cluster(stack, tmp_path / "cluster", secure=True)
+    proxy = Proxy(stack, tmp_path / "proxy", "haproxy", "ended", cluster)
+    cluster.send(1, signal.SIGSTOP)
+    stack.callback(cluster.send, 1, signal.SIGCONT)
+    log = proxy.process
+    until("HAProxy has marked the node", lambda: "quorus/node-1 is DOWN" in log.out.read_text() + log.err.read_text(), log)
+    checked(run([QUORUS, "start", "echo-a"], proxy.variables))
+
+
 def test_errors_name_a_proxy_that_drops_the_key_or_needs_tls(stack, tmp_path):
     def dropping(text):
         return text.replace("location / {", 'location / { grpc_set_header authorization "";')
