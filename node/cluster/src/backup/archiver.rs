@@ -21,7 +21,11 @@ use quorus_rules::Backoff;
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{BackupError, Parts, copy, expiry, lost_parts::PartCounts, mark_of, resume, resume::Found};
+use super::{
+    BackupError, Parts, copy, expiry, mark_of,
+    parents::SplitState,
+    resume::{self, Found, Known},
+};
 
 /// How often the archiver looks for new records.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -65,8 +69,6 @@ struct Place {
     base: Option<Mark>,
     /// True if the group had no complete copy when the archive was listed.
     is_new: bool,
-    /// True if `next` has begun at the split that made the group.
-    is_from_split: bool,
     /// The latest backup copy that is complete or being written.
     copy: Option<CopyName>,
     /// The task that writes a backup copy, or removes expired files.
@@ -109,9 +111,10 @@ impl Archiver {
         if self.group.id() == SYSTEM_GROUP {
             archive.check_unmixed(&self.owner(&archive).await?).await?;
         }
-        let mut part_counts = PartCounts::default();
+        let mut known = Known::default();
         loop {
-            let mut place = self.find_place(&archive, &mut part_counts).await?;
+            let mut place = self.find_place(&archive, &mut known).await?;
+            let copy = place.copy;
             self.succeeded();
             // Files may get lost. The archiver then continues before the gap, and so writes them again.
             while place.job.is_some() || Instant::now() < place.list_again {
@@ -120,6 +123,10 @@ impl Archiver {
                     Err(error) if error.is_wrong_archive() => return Err(error),
                     Err(error) => self.failed(&error).await,
                 }
+            }
+            if place.copy != copy {
+                // Files expire with each copy, also those of the parents.
+                known.split = None;
             }
         }
     }
@@ -157,12 +164,12 @@ impl Archiver {
     }
 
     /// Finds out from the archive how far the group is archived.
-    async fn find_place(&mut self, archive: &Archive, part_counts: &mut PartCounts) -> Result<Place, BackupError> {
+    async fn find_place(&mut self, archive: &Archive, known: &mut Known) -> Result<Place, BackupError> {
         self.owner(archive).await?;
         if let Some(by) = archive.superseded().await? {
             return Err(BackupError::Superseded { url: archive.url().to_owned(), by });
         }
-        let found = resume::find(archive, &self.group, mark_at(self.backup.since), part_counts).await?;
+        let found = resume::find(archive, &self.group, mark_at(self.backup.since), known).await?;
         let Found { end, restorable, gaps, base, reach, unlisted_shards, is_new, first_mark, names } = found;
         if is_new {
             self.new_since.get_or_insert(time_of(first_mark.unwrap_or(self.parts.system.marks().highest())));
@@ -173,17 +180,17 @@ impl Archiver {
             (progress.gaps, progress.base, progress.reach, progress.unlisted_shards) = (gaps, base, reach, unlisted_shards);
         });
         let pages = u32::try_from(names / NAMES_PER_REQUEST + 1).unwrap_or(u32::MAX);
+        let list_every = if known.split == Some(SplitState::Awaited) { WRITE_EVERY } else { LIST_EVERY };
         Ok(Place {
             next: end.map(|end| end.next),
             shard_count: end.map_or(0, |end| end.shard_count),
             mark: end.map_or(0, |end| end.mark),
             base: end.map(|end| end.base),
             is_new,
-            is_from_split: false,
             copy: end.map(|end| end.copy),
             job: None,
             written: None,
-            list_again: Instant::now() + LIST_EVERY * pages,
+            list_again: Instant::now() + list_every * pages,
         })
     }
 
@@ -220,7 +227,8 @@ impl Archiver {
                     place.copy = None;
                     return Err(error);
                 }
-                place.base.get_or_insert(if place.is_from_split { 0 } else { copy.mark });
+                // After a split, the next list of the archive shows whether earlier marks can be restored, too.
+                place.base.get_or_insert(copy.mark);
                 let kept = u64::try_from(self.backup.keep.as_millis()).unwrap_or(u64::MAX);
                 let oldest = self.now().saturating_sub(kept);
                 let archive = archive.clone();
@@ -255,7 +263,7 @@ impl Archiver {
         }
         let name = OriginName { parent: origin.parent, index: origin.index, shard_count: origin.end - group };
         copy::write(archive, &name.path(group), Bytes::new()).await?;
-        (place.next, place.shard_count, place.is_from_split) = (Some(origin.index + 1), name.shard_count, true);
+        (place.next, place.shard_count) = (Some(origin.index + 1), name.shard_count);
         Ok(())
     }
 
@@ -301,7 +309,7 @@ impl Archiver {
             History::Records { records, next, split_at } => (records, next, split_at),
             History::Purged => {
                 tracing::warn!(group = self.group.id(), "records were purged before they were archived; a new copy follows");
-                (place.next, place.base, place.copy, place.job, place.is_from_split) = (None, None, None, None, false);
+                (place.next, place.base, place.copy, place.job) = (None, None, None, None);
                 self.parts.progress.change(self.group.id(), |progress| progress.copying = false);
                 return Ok(false);
             }

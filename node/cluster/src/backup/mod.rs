@@ -2,8 +2,8 @@
 //! copies of its state to an archive ([`quorus_node_state::archive`]), and the leader of group 0 commits the marks to
 //! which the cluster can be restored. `docs/design/backup.md` explains how they fit together.
 //!
-//! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`resume`], [`lost_parts`], [`copy`], [`expiry`],
-//! [`marker`], [`progress`] (what operators see). [`place`] says where a backup must not be. [`crate::restore`] reads an archive, and [`mod@successor`] tells the
+//! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`resume`], [`parents`], [`lost_parts`], [`copy`],
+//! [`expiry`], [`marker`], [`progress`] (what operators see). [`place`] says where a backup must not be. [`crate::restore`] reads an archive, and [`mod@successor`] tells the
 //! old cluster of it.
 //!
 //! Invariants: no state in memory is needed to continue a backup, because the archive itself shows how far it is. A
@@ -15,6 +15,7 @@ mod error;
 mod expiry;
 mod lost_parts;
 mod marker;
+mod parents;
 mod place;
 mod progress;
 mod record_mark;

@@ -358,7 +358,7 @@ pub fn plans(groups: &BTreeMap<GroupId, GroupFiles>, mark: Mark) -> Result<BTree
 }
 
 /// The copy and the log files that give the state with which a split has made a group. `None` if something is missing.
-fn until_split(groups: &BTreeMap<GroupId, GroupFiles>, group: GroupId) -> Option<(CopyName, Vec<Ancestor>)> {
+pub fn until_split(groups: &BTreeMap<GroupId, GroupFiles>, group: GroupId) -> Option<(CopyName, Vec<Ancestor>)> {
     let origin = groups.get(&group)?.origin.filter(|origin| (1..group).contains(&origin.parent))?;
     let parent = groups.get(&origin.parent)?;
     let (base, (copy, mut ancestors)) = match parent.copies.iter().rfind(|copy| copy.index < origin.index) {
