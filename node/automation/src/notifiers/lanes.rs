@@ -92,20 +92,24 @@ struct Lane {
 }
 
 /// A lane has to pause, because its receiver accepted no message, or has asked for a pause.
+#[derive(Default)]
 struct Pause {
     /// The time that the receiver has asked for, or zero.
     at_least: Duration,
+    /// True if it has accepted a message before. Then the pause does not grow, or a receiver with a rate limit would get ever fewer.
+    any_sent: bool,
 }
 
 impl Lane {
     /// If the task has ended, computes when to send again.
     async fn settle(&mut self) {
         let Some(work) = self.work.take_if(|work| work.is_finished()) else { return };
-        match work.await.unwrap_or(Err(Pause { at_least: Duration::ZERO })) {
+        match work.await.unwrap_or(Err(Pause::default())) {
             Ok(()) => (self.failures, self.again_at) = (0, None),
-            Err(Pause { at_least }) => {
-                let pause = quorus_rules::doubling_pause(AGAIN_AFTER, AGAIN_AFTER_MAX, self.failures).max(at_least);
-                (self.failures, self.again_at) = (self.failures + 1, Some(Instant::now() + pause));
+            Err(Pause { at_least, any_sent }) => {
+                let failures = if any_sent { 0 } else { self.failures };
+                let pause = quorus_rules::doubling_pause(AGAIN_AFTER, AGAIN_AFTER_MAX, failures).max(at_least);
+                (self.failures, self.again_at) = (failures + 1, Some(Instant::now() + pause));
             }
         }
     }
@@ -147,7 +151,7 @@ async fn look(api: &Arc<ServiceContext>, sender: &Sender, pace: &Pace, lanes: &m
             let sent = stop.run_until_cancelled(AssertUnwindSafe(send_all(&api, &sender, &pace, owed)).catch_unwind()).await;
             sent.unwrap_or(Ok(Ok(()))).unwrap_or_else(|_| {
                 api.host.tasks().part_panicked(Restartable::Notifiers);
-                Err(Pause { at_least: Duration::ZERO })
+                Err(Pause::default())
             })
         };
         lanes.entry(receiver).or_default().work = Some(quorus_tasks::short("notifier-lane", work));
@@ -234,13 +238,13 @@ async fn send_all(api: &ServiceContext, sender: &Sender, pace: &Pace, all: Vec<O
         let Notice { notifier, receiver, .. } = &owed.last;
         tracing::warn!(notifier, receiver, %error, "a receiver did not accept a message, which is sent again later");
         if let Some(at_least) = error.retry_after {
-            return Err(Pause { at_least });
+            return Err(Pause { at_least, any_sent });
         }
         if error.for_all {
             break;
         }
     }
-    if any_sent || !any_failed { Ok(()) } else { Err(Pause { at_least: Duration::ZERO }) }
+    if any_sent || !any_failed { Ok(()) } else { Err(Pause::default()) }
 }
 
 impl Owed {
@@ -372,8 +376,8 @@ mod tests {
     async fn the_pause_grows_while_a_receiver_accepts_no_messages_and_is_at_least_what_it_asks_for() {
         let mut lane = Lane::default();
         let mut pauses = Vec::new();
-        for asked_for in [0, 30, 1, 0, 0, 0, 0, 300, 0] {
-            let work = tokio::spawn(async move { Err(Pause { at_least: Duration::from_secs(asked_for) }) });
+        for (round, asked_for) in [0, 30, 1, 0, 0, 0, 0, 300, 0, 3, 0].into_iter().enumerate() {
+            let work = tokio::spawn(async move { Err(Pause { at_least: Duration::from_secs(asked_for), any_sent: round == 9 }) });
             while !work.is_finished() {
                 tokio::task::yield_now().await;
             }
@@ -385,6 +389,6 @@ mod tests {
             tokio::time::advance(pause).await;
             assert!(lane.is_free());
         }
-        assert_eq!(pauses, [1, 30, 4, 8, 16, 32, 60, 300, 60]);
+        assert_eq!(pauses, [1, 30, 4, 8, 16, 32, 60, 300, 60, 3, 2]);
     }
 }
