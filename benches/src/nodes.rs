@@ -106,6 +106,17 @@ pub(crate) async fn look(sources: &[Source]) -> anyhow::Result<Vec<Node>> {
     Ok(nodes)
 }
 
+/// How many runs have succeeded on the nodes that this tool started.
+pub(crate) async fn succeeded_runs(sources: &[Source]) -> anyhow::Result<u64> {
+    let mut sum = 0;
+    for source in sources {
+        let Source::Process { http, .. } = source else { continue };
+        let text = timeout(PATIENCE, get_metrics(http)).await.with_context(|| format!("http://{http}/metrics does not answer"))??;
+        sum += labelled(&text, "quorus_runs_ended_total{status=\"succeeded\"}").unwrap_or(0);
+    }
+    Ok(sum)
+}
+
 /// The CPU time of this process (clients and worker). None if the system does not tell it.
 pub(crate) fn own_cpu_seconds() -> Option<f64> {
     cpu_seconds(&read("self", "stat")?)

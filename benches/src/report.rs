@@ -222,7 +222,7 @@ fn figures(node: &Node, runs: usize, steps: usize) -> String {
     parts.join(", ")
 }
 
-fn summary(Summary { p50, p90, p99, p999, max, .. }: Summary) -> String {
+pub(crate) fn summary(Summary { p50, p90, p99, p999, max, .. }: Summary) -> String {
     format!("p50 {p50:.2} ms, p90 {p90:.2}, p99 {p99:.2}, p99.9 {p999:.2}, max {max:.2}")
 }
 

@@ -22,6 +22,7 @@ use crate::{
     report::{self, Machine, Report, Waited},
     target::Target,
     waiting::{self, Parking},
+    wake,
     worker::Working,
     workload::Workload,
 };
@@ -69,6 +70,9 @@ pub(crate) async fn run(configuration: Configuration) -> anyhow::Result<()> {
     if configuration.options.observed && configuration.options.cluster.is_none() {
         return Err(Misuse("--observed needs nodes that this tool starts: add --cluster 3".to_owned()).into());
     }
+    if matches!(configuration.options.work, Work::Wake(_)) && configuration.options.cluster.is_none() {
+        return Err(Misuse("`wake` needs nodes that this tool starts: add --cluster 3".to_owned()).into());
+    }
     let machine = Machine::this();
     let mut target = tokio::select! {
         target = Target::of(&configuration) => target?,
@@ -86,6 +90,14 @@ pub(crate) async fn run(configuration: Configuration) -> anyhow::Result<()> {
         };
         target.stop().await;
         return report::print(&configuration, &held?);
+    }
+    if let Work::Wake(options) = configuration.options.work {
+        let woken = tokio::select! {
+            woken = wake::run(&configuration, options, machine, &mut target) => woken,
+            () = ended() => Err(Interrupted.into()),
+        };
+        target.stop().await;
+        return report::print(&configuration, &woken?);
     }
     let mut parking = None;
     let result = tokio::select! {
@@ -184,7 +196,7 @@ async fn work<'a>(
             return Ok(Report { configuration, machine, cluster, measured, gap_ms, events, waited: None });
         }
         // The caller has handled these subcommands already.
-        Work::Growth(_) | Work::Steady(_) | Work::Worker | Work::Repeat { .. } => bail!("this subcommand makes no load"),
+        Work::Growth(_) | Work::Steady(_) | Work::Wake(_) | Work::Worker | Work::Repeat { .. } => bail!("this subcommand makes no load"),
     };
     let measured = phase.measure(configuration, target).await?;
     Ok(Report { configuration, machine, cluster, measured, gap_ms: None, events: Vec::new(), waited: None })

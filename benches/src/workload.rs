@@ -134,6 +134,25 @@ impl Workload {
         Self::single(format!("bench-waiting-{name}"), vec![step(0, &[], kind)], 0, Vec::new())
     }
 
+    /// A run that waits until a time.
+    pub(crate) fn due_at(time: std::time::SystemTime) -> Self {
+        let until = v1::wait_step::When::Until(prost_types::Timestamp::from(time).to_string());
+        Self::single("bench-due".to_owned(), vec![step(0, &[], Kind::Wait(v1::WaitStep { when: Some(until) }))], 0, Vec::new())
+    }
+
+    /// A run with one task, for which the load starts no worker and does not wait.
+    pub(crate) fn backlog(queue: &str) -> Self {
+        Self::single("bench-backlog".to_owned(), vec![step(0, &[], task(queue))], 0, Vec::new())
+    }
+
+    /// A run that waits for some seconds, if any, and then fails. So it is not counted among the runs that succeed.
+    pub(crate) fn probe(seconds: i64) -> Self {
+        let fail = Kind::Fail(v1::FailStep { r#type: "Probe".to_owned(), message: "as planned".to_owned() });
+        let wait = Kind::Wait(v1::WaitStep { when: Some(v1::wait_step::When::For(prost_types::Duration { seconds, nanos: 0 })) });
+        let steps = if seconds > 0 { vec![step(0, &[], wait), step(1, &[0], fail)] } else { vec![step(0, &[], fail)] };
+        Self::single(format!("bench-probe-{seconds}"), steps, 0, Vec::new())
+    }
+
     fn single(name: String, steps: Vec<v1::Step>, tasks: usize, before: Vec<Vec<usize>>) -> Self {
         Self { plans: vec![Plan { workflow: workflow(name, steps), tasks, before }], input: None }
     }

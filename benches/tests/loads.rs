@@ -140,6 +140,18 @@ fn the_load_on_top_of_waiting_runs_is_compared_with_the_load_without() {
 }
 
 #[test]
+fn runs_that_wake_together_all_end_while_others_are_timed() {
+    for by in ["timer --due-after 15", "worker"] {
+        let result = result(&format!("wake {ONE} --runs 300 --by {by}"));
+        assert_eq!(result["runs"], 300);
+        assert!(result["peak_rss_bytes"].as_u64().unwrap() > 0 && result["cpu_ms_per_run"].is_f64(), "{result}");
+        assert!(count(&result["start_ms"]) > 0 && count(&result["timer_late_ms"]) > 0, "{result}");
+    }
+    let (code, _, stderr) = run("wake");
+    assert!(code == 2 && stderr.contains("add --cluster 3"), "{stderr}");
+}
+
+#[test]
 fn what_grows_has_a_point_for_each_size_and_a_plot() {
     let folder = tempfile::tempdir().unwrap();
     let sizes = "--parked 0,20 --history 4 --steps 5 --shards 1,2 --payload 100";

@@ -69,6 +69,15 @@ Examples:
   quorus bench waiting --cluster 3 --parked 100000 --runs 3000 --concurrency 256
   quorus bench waiting --cluster 3 --parked 10000 --for timer --runs 1000 --rate 50";
 
+pub(crate) const WAKE: &str = "\
+Only with --cluster. From the moment when the runs wake until all have ended, a client starts another run ten times a second
+(`start_ms`), and runs of another namespace wait for a second (`timer_late_ms` is what they take longer). `peak_rss_bytes` is
+that of the node with the most memory, and `cpu_ms_per_run` that of all nodes.
+
+Examples:
+  quorus bench wake --cluster 3 --runs 200000
+  quorus bench wake --cluster 3 --runs 1000000 --by worker";
+
 pub(crate) const START: &str = "\
 Examples:
   quorus bench start --cluster 3 --runs 10000 --concurrency 1024

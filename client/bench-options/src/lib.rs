@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use growth::{Curve, Growth, Shape};
 pub use help::{EXAMPLES, FIGURES};
 pub use steady::Steady;
-pub use work::{Chain, Failover, Fanout, Mixed, Pace, Start, Waiting, WaitsFor, Work};
+pub use work::{Chain, Failover, Fanout, Mixed, Pace, Start, Waiting, WaitsFor, Wake, WokenBy, Work};
 
 /// The name of the load program. `quorus bench` looks for it in the folder of `quorus`.
 pub const PROGRAM: &str = "quorus-bench";
@@ -161,6 +161,7 @@ mod tests {
             "fanout --items 7 --plain",
             "mixed --seed 18446744073709551615",
             "waiting --for timer --concurrency 3",
+            "wake --by worker --runs 9",
             "start",
             "failover --graceful --cluster 3",
             "growth steps shards --steps 10,20",

@@ -31,6 +31,9 @@ pub enum Work {
     /// Runs that wait for a signal or a timer, then sequential tasks on top, compared with the same before
     #[command(after_help = help::WAITING)]
     Waiting(Waiting),
+    /// Wake many waiting runs at once, and measure what new starts and another namespace notice meanwhile
+    #[command(after_help = help::WAKE)]
+    Wake(Wake),
     /// Starts only: runs of one `set` step, which end with their start; one committed record a run, no task
     #[command(after_help = help::START)]
     Start(Start),
@@ -146,6 +149,31 @@ pub enum WaitsFor {
     Signal,
     /// For a time that is far away
     Timer,
+}
+
+/// The options of `wake`.
+#[derive(Args, Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Wake {
+    /// How many runs
+    #[arg(long, default_value_t = 50_000, value_parser = at_least_one)]
+    pub runs: usize,
+    /// What wakes them
+    #[arg(long, value_enum, default_value_t)]
+    pub by: WokenBy,
+    /// For `--by timer`: the runs are due so many seconds after the first start [default: 5, and one more for each 2,500 runs]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(2..))]
+    pub due_after: Option<u32>,
+}
+
+/// What wakes the runs of `wake`.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum WokenBy {
+    /// All wait until the same time
+    #[default]
+    Timer,
+    /// Each has one task, and a worker comes when all wait
+    Worker,
 }
 
 /// The options of `start`.
