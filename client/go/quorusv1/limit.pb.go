@@ -103,9 +103,15 @@ type LimitUse struct {
 	// What attempts have used of the limit's budget in this hour, day or month.
 	Used float64 `protobuf:"fixed64,9,opt,name=used,proto3" json:"used,omitempty"`
 	// When the next hour, day or month of the budget begins.
-	UsedUntil     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=used_until,json=usedUntil,proto3" json:"used_until,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UsedUntil *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=used_until,json=usedUntil,proto3" json:"used_until,omitempty"`
+	// How many attempts may run at a time at the moment. 0 unless the limit has a `min_concurrency`.
+	Concurrency uint32 `protobuf:"varint,11,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
+	// When that number was last lowered. Successes may have raised it since.
+	LoweredAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=lowered_at,json=loweredAt,proto3" json:"lowered_at,omitempty"`
+	// Why it was lowered, for people.
+	LoweredBecause string `protobuf:"bytes,13,opt,name=lowered_because,json=loweredBecause,proto3" json:"lowered_because,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LimitUse) Reset() {
@@ -206,6 +212,27 @@ func (x *LimitUse) GetUsedUntil() *timestamppb.Timestamp {
 		return x.UsedUntil
 	}
 	return nil
+}
+
+func (x *LimitUse) GetConcurrency() uint32 {
+	if x != nil {
+		return x.Concurrency
+	}
+	return 0
+}
+
+func (x *LimitUse) GetLoweredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LoweredAt
+	}
+	return nil
+}
+
+func (x *LimitUse) GetLoweredBecause() string {
+	if x != nil {
+		return x.LoweredBecause
+	}
+	return ""
 }
 
 // LimitStatus is a limit and its use.
@@ -888,7 +915,7 @@ var File_quorus_v1_limit_proto protoreflect.FileDescriptor
 
 const file_quorus_v1_limit_proto_rawDesc = "" +
 	"\n" +
-	"\x15quorus/v1/limit.proto\x12\tquorus.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16quorus/v1/common.proto\x1a\x18quorus/v1/resource.proto\x1a\x18quorus/v1/workflow.proto\"\xdc\x02\n" +
+	"\x15quorus/v1/limit.proto\x12\tquorus.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16quorus/v1/common.proto\x1a\x18quorus/v1/resource.proto\x1a\x18quorus/v1/workflow.proto\"\xe2\x03\n" +
 	"\bLimitUse\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\rR\x05inUse\x12\x18\n" +
@@ -902,7 +929,11 @@ const file_quorus_v1_limit_proto_rawDesc = "" +
 	"\x04used\x18\t \x01(\x01R\x04used\x129\n" +
 	"\n" +
 	"used_until\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\tusedUntil\"\xf2\x01\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\tusedUntil\x12 \n" +
+	"\vconcurrency\x18\v \x01(\rR\vconcurrency\x129\n" +
+	"\n" +
+	"lowered_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\tloweredAt\x12'\n" +
+	"\x0flowered_because\x18\r \x01(\tR\x0eloweredBecause\"\xf2\x01\n" +
 	"\vLimitStatus\x12&\n" +
 	"\x05limit\x18\x01 \x01(\v2\x10.quorus.v1.LimitR\x05limit\x12'\n" +
 	"\x04uses\x18\x02 \x03(\v2\x13.quorus.v1.LimitUseR\x04uses\x129\n" +
@@ -1000,31 +1031,32 @@ var file_quorus_v1_limit_proto_depIdxs = []int32{
 	0,  // 0: quorus.v1.LimitUse.breaker:type_name -> quorus.v1.BreakerState
 	12, // 1: quorus.v1.LimitUse.opens_until:type_name -> google.protobuf.Timestamp
 	12, // 2: quorus.v1.LimitUse.used_until:type_name -> google.protobuf.Timestamp
-	13, // 3: quorus.v1.LimitStatus.limit:type_name -> quorus.v1.Limit
-	1,  // 4: quorus.v1.LimitStatus.uses:type_name -> quorus.v1.LimitUse
-	12, // 5: quorus.v1.LimitStatus.changed_at:type_name -> google.protobuf.Timestamp
-	14, // 6: quorus.v1.LimitStatus.changed_by:type_name -> quorus.v1.Principal
-	13, // 7: quorus.v1.ApplyLimitRequest.limit:type_name -> quorus.v1.Limit
-	14, // 8: quorus.v1.ApplyLimitRequest.principal:type_name -> quorus.v1.Principal
-	15, // 9: quorus.v1.ApplyLimitResponse.warnings:type_name -> quorus.v1.Problem
-	14, // 10: quorus.v1.DeleteLimitRequest.principal:type_name -> quorus.v1.Principal
-	15, // 11: quorus.v1.DeleteLimitResponse.warnings:type_name -> quorus.v1.Problem
-	2,  // 12: quorus.v1.ListLimitsResponse.limits:type_name -> quorus.v1.LimitStatus
-	3,  // 13: quorus.v1.ListLimitsResponse.namespaces:type_name -> quorus.v1.NamespaceUse
-	14, // 14: quorus.v1.ResetBreakerRequest.principal:type_name -> quorus.v1.Principal
-	4,  // 15: quorus.v1.LimitService.ApplyLimit:input_type -> quorus.v1.ApplyLimitRequest
-	6,  // 16: quorus.v1.LimitService.DeleteLimit:input_type -> quorus.v1.DeleteLimitRequest
-	8,  // 17: quorus.v1.LimitService.ListLimits:input_type -> quorus.v1.ListLimitsRequest
-	10, // 18: quorus.v1.LimitService.ResetBreaker:input_type -> quorus.v1.ResetBreakerRequest
-	5,  // 19: quorus.v1.LimitService.ApplyLimit:output_type -> quorus.v1.ApplyLimitResponse
-	7,  // 20: quorus.v1.LimitService.DeleteLimit:output_type -> quorus.v1.DeleteLimitResponse
-	9,  // 21: quorus.v1.LimitService.ListLimits:output_type -> quorus.v1.ListLimitsResponse
-	11, // 22: quorus.v1.LimitService.ResetBreaker:output_type -> quorus.v1.ResetBreakerResponse
-	19, // [19:23] is the sub-list for method output_type
-	15, // [15:19] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	12, // 3: quorus.v1.LimitUse.lowered_at:type_name -> google.protobuf.Timestamp
+	13, // 4: quorus.v1.LimitStatus.limit:type_name -> quorus.v1.Limit
+	1,  // 5: quorus.v1.LimitStatus.uses:type_name -> quorus.v1.LimitUse
+	12, // 6: quorus.v1.LimitStatus.changed_at:type_name -> google.protobuf.Timestamp
+	14, // 7: quorus.v1.LimitStatus.changed_by:type_name -> quorus.v1.Principal
+	13, // 8: quorus.v1.ApplyLimitRequest.limit:type_name -> quorus.v1.Limit
+	14, // 9: quorus.v1.ApplyLimitRequest.principal:type_name -> quorus.v1.Principal
+	15, // 10: quorus.v1.ApplyLimitResponse.warnings:type_name -> quorus.v1.Problem
+	14, // 11: quorus.v1.DeleteLimitRequest.principal:type_name -> quorus.v1.Principal
+	15, // 12: quorus.v1.DeleteLimitResponse.warnings:type_name -> quorus.v1.Problem
+	2,  // 13: quorus.v1.ListLimitsResponse.limits:type_name -> quorus.v1.LimitStatus
+	3,  // 14: quorus.v1.ListLimitsResponse.namespaces:type_name -> quorus.v1.NamespaceUse
+	14, // 15: quorus.v1.ResetBreakerRequest.principal:type_name -> quorus.v1.Principal
+	4,  // 16: quorus.v1.LimitService.ApplyLimit:input_type -> quorus.v1.ApplyLimitRequest
+	6,  // 17: quorus.v1.LimitService.DeleteLimit:input_type -> quorus.v1.DeleteLimitRequest
+	8,  // 18: quorus.v1.LimitService.ListLimits:input_type -> quorus.v1.ListLimitsRequest
+	10, // 19: quorus.v1.LimitService.ResetBreaker:input_type -> quorus.v1.ResetBreakerRequest
+	5,  // 20: quorus.v1.LimitService.ApplyLimit:output_type -> quorus.v1.ApplyLimitResponse
+	7,  // 21: quorus.v1.LimitService.DeleteLimit:output_type -> quorus.v1.DeleteLimitResponse
+	9,  // 22: quorus.v1.LimitService.ListLimits:output_type -> quorus.v1.ListLimitsResponse
+	11, // 23: quorus.v1.LimitService.ResetBreaker:output_type -> quorus.v1.ResetBreakerResponse
+	20, // [20:24] is the sub-list for method output_type
+	16, // [16:20] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_limit_proto_init() }

@@ -175,9 +175,11 @@ type LimitSpec struct {
 	// (`on_exceeded: pause`), or fail. No budget stops compensations.
 	Budget *Budget `protobuf:"bytes,8,opt,name=budget,proto3" json:"budget,omitempty"`
 	// The namespaces whose attempts count against the limit, or `*` for all. A step of another namespace that names the limit fails. Default: all, but with strict rules no step can name the limit. Since format 5.
-	Namespaces    []string `protobuf:"bytes,10,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Namespaces []string `protobuf:"bytes,10,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// Lets the concurrency adapt between this number and `concurrency`. It begins here, rises while attempts succeed, and falls when they fail or get slow. Since format 6.
+	MinConcurrency uint32 `protobuf:"varint,11,opt,name=min_concurrency,json=minConcurrency,proto3" json:"min_concurrency,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LimitSpec) Reset() {
@@ -291,6 +293,13 @@ func (x *LimitSpec) GetNamespaces() []string {
 		return x.Namespaces
 	}
 	return nil
+}
+
+func (x *LimitSpec) GetMinConcurrency() uint32 {
+	if x != nil {
+		return x.MinConcurrency
+	}
+	return 0
 }
 
 type isLimitSpec_Target interface {
@@ -1088,7 +1097,7 @@ const file_quorus_v1_resource_proto_rawDesc = "" +
 	"apiVersion\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12/\n" +
 	"\bmetadata\x18\x03 \x01(\v2\x13.quorus.v1.MetadataR\bmetadata\x12(\n" +
-	"\x04spec\x18\x04 \x01(\v2\x14.quorus.v1.LimitSpecR\x04spec\"\xe9\x02\n" +
+	"\x04spec\x18\x04 \x01(\v2\x14.quorus.v1.LimitSpecR\x04spec\"\x92\x03\n" +
 	"\tLimitSpec\x12\x1d\n" +
 	"\ttask_type\x18\x01 \x01(\tH\x00R\btaskType\x12\x14\n" +
 	"\x04host\x18\x02 \x01(\tH\x00R\x04host\x12\x16\n" +
@@ -1103,7 +1112,8 @@ const file_quorus_v1_resource_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\n" +
 	" \x03(\tR\n" +
-	"namespacesB\b\n" +
+	"namespaces\x12'\n" +
+	"\x0fmin_concurrency\x18\v \x01(\rR\x0eminConcurrencyB\b\n" +
 	"\x06target\"_\n" +
 	"\x04Rate\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12+\n" +

@@ -51,3 +51,8 @@ spec:
       task: {type: exec, queue: "${'de' + 'fault'}"}
       with: {command: 'test -n "$LATER" || exec sleep 600; printf routed'}
   output: "${steps.work.output.stdout}"
+---
+api_version: quorus/v1
+kind: Limit
+metadata: {name: adaptive}
+spec: {task_type: unused, namespaces: [default], concurrency: 20, min_concurrency: 2}

@@ -155,7 +155,7 @@ fn row(status: &v1::LimitStatus) -> [String; 8] {
         name(status),
         limit_target(&spec),
         or_dash(spec.rate.as_ref().map(rate).unwrap_or_default()),
-        if spec.concurrency == 0 { "-".to_owned() } else { spec.concurrency.to_string() },
+        or_dash(quorus_text::concurrency(&spec)),
         sum(|used| used.in_use),
         sum(|used| used.waiting),
         breaker(quorus_text::breaker(status)),
@@ -168,6 +168,11 @@ fn breaker_row(limit: &str, used: &v1::LimitUse) -> [String; 6] {
     [limit.to_owned(), used.key.clone(), breaker(used.breaker()), used.failures.to_string(), used.outcomes.to_string(), from]
 }
 
+fn adapted_row(used: &v1::LimitUse) -> [String; 3] {
+    let lowered = used.lowered_at.as_ref().map(|at| format!("{} ago: {}", age(Some(at)), used.lowered_because));
+    [used.key.clone(), used.concurrency.to_string(), lowered.unwrap_or_else(|| "-".to_owned())]
+}
+
 fn describe(status: &v1::LimitStatus) -> String {
     let spec = spec(status);
     let by = status.changed_by.as_ref().map_or("", |by| by.subject.as_str());
@@ -177,7 +182,7 @@ fn describe(status: &v1::LimitStatus) -> String {
         ("Namespaces", spec.namespaces.join(", ")),
         ("Key", spec.key.clone()),
         ("Rate", spec.rate.as_ref().map_or_else(|| "-".to_owned(), rate)),
-        ("Concurrency", if spec.concurrency == 0 { "-".to_owned() } else { spec.concurrency.to_string() }),
+        ("Concurrency", if spec.concurrency == 0 { "-".to_owned() } else { quorus_text::concurrency(&spec) }),
         ("Budget", spec.budget.as_ref().map(shared_budget).unwrap_or_default()),
         ("Changed", format!("by {by}, {} ago", age(status.changed_at.as_ref()))),
     ]);
@@ -194,6 +199,10 @@ fn describe(status: &v1::LimitStatus) -> String {
             ]
         });
         text.push_str(&table(["KEY", "IN USE", "WAITING", "TOKENS", "BREAKER", "USED"], rows));
+        if spec.min_concurrency > 0 {
+            text.push('\n');
+            text.push_str(&table(["KEY", "CONCURRENCY", "LAST LOWERED"], status.uses.iter().map(adapted_row)));
+        }
     }
     text
 }

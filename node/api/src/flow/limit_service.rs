@@ -45,6 +45,9 @@ impl Kind for v1::Limit {
         if !limit.namespaces.is_empty() {
             require_format(context, Format::V5, "the field `namespaces` of a limit can be used").await?;
         }
+        if limit.min_concurrency.is_some() {
+            require_format(context, Format::V6, "the field `min_concurrency` of a limit can be used").await?;
+        }
         if limit.counts_attempts() {
             require_format(context, Format::V4, "a budget can count attempts").await?;
         }
@@ -54,7 +57,7 @@ impl Kind for v1::Limit {
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {
         let principal = principal.clone();
         Ok(SystemCommand::Flow(match definition {
-            Some(limit) => FlowCommand::PutLimit { limit: stored(limit)?, principal },
+            Some(limit) => FlowCommand::PutLimit { limit: stored(limit)?.into(), principal },
             None => FlowCommand::DeleteLimit { name: key.name.clone(), principal },
         }))
     }

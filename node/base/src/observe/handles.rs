@@ -13,6 +13,7 @@ use super::names;
 
 pub static RECORD_BATCHES: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::RECORD_BATCHES));
 pub static SCHEDULE_TO_START: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::SCHEDULE_TO_START));
+pub static TIMER_DELAY: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::TIMER_DELAY));
 pub static STEP_ATTEMPTS: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::STEP_ATTEMPTS));
 pub static ATTEMPTS: Labelled<Counter, 1> = Labelled::new(|[outcome]| metrics::counter!(names::ATTEMPTS, "outcome" => outcome));
 pub static STEPS_ENDED: Labelled<Counter, 2> =

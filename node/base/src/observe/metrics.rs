@@ -35,6 +35,7 @@ const BOUNDS: &[(&str, &[f64])] = &[
     (names::PROVISIONING, STEPS),
     (names::SCHEDULE_TO_START, WAITS),
     (names::SCHEDULE_DELAY, WAITS),
+    (names::TIMER_DELAY, WAITS),
     (names::STEP_ATTEMPTS, ATTEMPTS),
     ("_seconds", CALLS),
     ("_batches", COUNTS),

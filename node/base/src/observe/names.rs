@@ -70,6 +70,8 @@ pub const STEP_ATTEMPTS: &str = "quorus_step_attempts";
 pub const STEP_DURATION: &str = "quorus_step_duration_seconds";
 /// Time from when a task is ready until it is leased.
 pub const SCHEDULE_TO_START: &str = "quorus_schedule_to_start_seconds";
+/// How long after its due time a timer fired.
+pub const TIMER_DELAY: &str = "quorus_timer_delay_seconds";
 /// Tasks that wait for a worker; label `queue`.
 pub const QUEUE_DEPTH: &str = "quorus_task_queue_depth";
 /// Leases that workers hold on shards that this node leads.
@@ -202,6 +204,7 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(STEP_ATTEMPTS, Kind::Histogram, "Attempts that a step has had when it ends; steps without an attempt are left out"),
     row(STEP_DURATION, Kind::Histogram, "Seconds from a step's readiness to its end, retries and waits included"),
     row(SCHEDULE_TO_START, Kind::Histogram, "Seconds from a task's readiness to its lease: how long it waited for a worker"),
+    row(TIMER_DELAY, Kind::Histogram, "Seconds from the due time of a wait, retry or timeout until its run was woken"),
     row(QUEUE_DEPTH, Kind::Gauge, "Tasks that wait for a worker on shards that this node leads, by queue"),
     row(LEASES, Kind::Gauge, "Leases held by workers on shards that this node leads"),
     row(WORKERS, Kind::Gauge, "Workers whose streams end at this node"),

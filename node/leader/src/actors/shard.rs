@@ -127,6 +127,9 @@ pub struct LedGroup {
     proposer: Proposer,
     pauses: Pauses,
     timer_permits: Arc<Semaphore>,
+    /// Apart from those of timers, which wait for their permits and would get all.
+    task_failures: Arc<Semaphore>,
+    long_scans: Arc<tokio::sync::Mutex<()>>,
     _pause_task: DropGuard,
 }
 
@@ -137,6 +140,8 @@ impl LedGroup {
         let (shards, all) = (group.shards(), context.system.cluster().map_or(1, |cluster| cluster.shard_count));
         Self {
             timer_permits: timers::permits(shards.end - shards.start, all),
+            task_failures: timers::permits(shards.end - shards.start, all),
+            long_scans: Arc::default(),
             proposer: Proposer::start(group.clone(), term, context.system.clone(), context.port.tasks()),
             group,
             term,
@@ -273,7 +278,8 @@ impl ShardState {
         self.context.system.marks().learn(store.mark()?);
         let (waiting, leases) = outstanding(shard, &self.context, &store, self.context.fitness.is_kept(group.id())).await?;
         let (queued, leased) = (waiting.len(), leases.len());
-        let led = LedShard::new(shard, term, group.clone(), self.context.system.clone(), myself.clone());
+        let task_failures = self.led_group.task_failures.clone();
+        let led = LedShard::new(shard, term, group.clone(), task_failures, self.context.system.clone(), myself.clone());
         let dispatcher = self.context.dispatcher.clone();
         let with = PurgerState {
             led: led.clone(),
@@ -289,7 +295,8 @@ impl ShardState {
         Actor::spawn_linked(None, Purger, with, myself.get_cell()).await?;
         let ranges = self.context.system.timer_shifts().ranges();
         let (clock, permits) = (self.context.clock.clone(), self.led_group.timer_permits.clone());
-        let with = TimersArguments { led: led.clone(), store: store.clone(), clock, dispatcher, permits, ranges };
+        let long_scans = self.led_group.long_scans.clone();
+        let with = TimersArguments { led: led.clone(), store: store.clone(), clock, dispatcher, permits, long_scans, ranges };
         let (timers, _) = Actor::spawn_linked(None, Timers, with, myself.get_cell()).await?;
         let (outbox, entries) = OutboxSender::new();
         let election_max = self.context.dispatcher.times().election_max;

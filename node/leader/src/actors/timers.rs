@@ -19,7 +19,7 @@ use std::{
 };
 
 use quorus_engine::{Command, Millis, TimerKind, Timestamp};
-use quorus_node_base::clock::Clock;
+use quorus_node_base::{clock::Clock, observe::handles};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
     store::{ShardStore, StoreError, Timer, TimerEntry},
@@ -27,7 +27,7 @@ use quorus_node_state::{
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{Mutex, OwnedSemaphorePermit, Semaphore},
     time::Instant,
 };
 
@@ -43,14 +43,12 @@ const FIRE_AGAIN: Duration = Duration::from_secs(5);
 /// How many timers of this leadership are remembered as its own. If there are more, the ones due
 /// last are forgotten: they fire `clock_offset_max` late, as timers of other leaders do.
 const OWN_MAX: usize = 10_000;
-/// [`OWN_MAX`] and [`SCAN_PAUSE`] are for a group with up to this many shards. More shards share them.
+/// [`OWN_MAX`] is for a group with up to this many shards. More shards share it.
 const SHARDS_PER_LIMIT: u32 = 8;
 /// Pause before the next check for due timers while this leader has no quorum, and so can decide nothing.
 const NO_QUORUM_PAUSE: Duration = Duration::from_millis(500);
 /// How many timers a shard reads at a time.
-const READ_AT_ONCE: usize = 512;
-/// Pause after a scan that has read as many timers as it may, so that other work gets time.
-const SCAN_PAUSE: Duration = Duration::from_millis(20);
+const READ_AT_ONCE: usize = 1_024;
 /// For how long timers are fired before the index is read again.
 const FIRE_FOR: Duration = Duration::from_millis(20);
 /// Pause between two restarts of the scan while a namespace is behind. Each restart reads all due timers again.
@@ -88,6 +86,8 @@ pub(crate) struct TimersArguments {
     pub dispatcher: Dispatcher,
     /// See [`permits`].
     pub permits: Arc<Semaphore>,
+    /// The shards of a group take turns with long scans, so that these take one thread at most.
+    pub long_scans: Arc<Mutex<()>>,
     /// Timers that were due while the cluster was held fire later. The ranges cover all due times, in order, and each
     /// says by how much its timers move.
     pub ranges: Vec<ShiftedRange>,
@@ -108,12 +108,12 @@ pub(crate) struct TimersState {
     start: ScanStart,
     /// Set until a new scan has reached the present: the earliest due time that it has met.
     earliest: Option<Timestamp>,
-    /// When the scan last restarted from the earliest timer.
+    /// When the scan last restarted from the earliest timer, or had more to read.
     restarted_at: Instant,
     /// When the scan restarts. It then finds the timers whose command has failed, or that had to wait for a worker.
     restart_at: Instant,
-    /// When the scan may go on.
-    scan_at: Instant,
+    /// True while the scan has more due timers to read.
+    is_scanning: bool,
     /// Number of the current sleep. The end of an earlier sleep is ignored.
     sleep: u64,
     /// When the current sleep ends; `None` while there is none.
@@ -148,7 +148,7 @@ impl Actor for Timers {
             earliest: None,
             restarted_at: now,
             restart_at: now,
-            scan_at: now,
+            is_scanning: false,
             sleep: 0,
             wakes_at: None,
             sleeper: None,
@@ -194,16 +194,21 @@ impl TimersState {
         let now = Instant::now();
         self.fired.retain(|_, again| *again > now);
         let wall = self.with.clock.now();
-        let long_gone = Timestamp(wall.0.saturating_sub(60_000));
+        let long_gone = wall.minus(Millis::of(self.with.dispatcher.times().clock_offset_max));
         while self.own.first().is_some_and(|timer| timer.due < long_gone) {
             self.own.pop_first();
         }
-        if self.next_restart() <= now {
+        if self.is_scanning {
+            // Few timers fire during a scan, so the pause counts from its end.
+            self.restarted_at = now;
+        } else if self.next_restart() <= now {
             self.restart(now, wall);
         }
-        let read_in = self.read(now, wall)?;
-        let read_at = Instant::now() + read_in;
-        let fire_in = self.fire_ready(now + FIRE_FOR).await;
+        let turn = if self.is_scanning { Some(Arc::clone(&self.with.long_scans).lock_owned().await) } else { None };
+        let read_at = self.read(wall).map(|read_in| Instant::now() + read_in)?;
+        drop(turn);
+        // The scan goes first, because a timer of another namespace may be at its end.
+        let fire_in = self.fire_ready(if self.is_scanning { now } else { Instant::now() + FIRE_FOR }).await?;
         let refill_in = self.due.iter().any(DueTimers::needs_refill).then_some(Duration::ZERO);
         let next = read_at.min(self.next_restart()).saturating_duration_since(Instant::now());
         Ok(fire_in.into_iter().chain(refill_in).fold(next, Duration::min))
@@ -221,9 +226,9 @@ impl TimersState {
     }
 
     /// Reads due timers into memory. Returns when there is more to read.
-    fn read(&mut self, now: Instant, wall: Timestamp) -> Result<Duration, StoreError> {
+    fn read(&mut self, wall: Timestamp) -> Result<Duration, StoreError> {
         let TimersArguments { store, ranges, .. } = &self.with;
-        let (may_scan, mut is_scanned, mut is_refilled) = (self.scan_at <= now, true, true);
+        let (mut is_scanned, mut is_refilled) = (true, true);
         let earliest = Cell::new(wall);
         for (range, due) in ranges.iter().zip(&mut self.due) {
             // Moved timers that are not due yet are not read, because there may be very many.
@@ -233,15 +238,13 @@ impl TimersState {
                 earliest.set(page.first().map_or(wall, |first| first.timer.due).min(earliest.get()));
                 Ok(page)
             };
-            is_scanned &= may_scan && due.scan(index, until.max(range.first), READ_AT_ONCE)?;
+            is_scanned &= due.scan(index, until.max(range.first), READ_AT_ONCE)?;
             is_refilled &= due.refill(index, READ_AT_ONCE)?;
         }
         self.earliest = self.earliest.map(|known| known.min(earliest.get()));
-        if may_scan && !is_scanned {
-            self.scan_at = now + SCAN_PAUSE * self.parts;
-        }
+        self.is_scanning = !is_scanned;
         if !is_scanned || !is_refilled {
-            return Ok(if is_refilled { self.scan_at - now } else { Duration::ZERO });
+            return Ok(Duration::ZERO);
         }
         let unread = || ranges.iter().filter(|range| range.due_until(wall) < range.last);
         if let Some(earliest) = self.earliest.take() {
@@ -258,21 +261,21 @@ impl TimersState {
     }
 
     /// Fires the timers that are in memory, but not for longer than `until`. Returns when the next of them may fire.
-    async fn fire_ready(&mut self, until: Instant) -> Option<Duration> {
+    async fn fire_ready(&mut self, until: Instant) -> Result<Option<Duration>, StoreError> {
         let mut turn = 0;
         while self.due.iter().any(DueTimers::has_ready) {
-            let permit = Arc::clone(&self.with.permits).acquire_owned().await.ok()?;
+            let Ok(permit) = Arc::clone(&self.with.permits).acquire_owned().await else { break };
             let now = Instant::now();
             turn += 1;
             match self.take(turn, now) {
-                Ok(entry) => self.fire(entry, permit, now),
-                Err(kept_for) => return kept_for,
+                Ok(entry) => self.fire(entry, permit, now)?,
+                Err(kept_for) => return Ok(kept_for),
             }
             if now >= until {
-                return Some(Duration::ZERO);
+                return Ok(Some(Duration::ZERO));
             }
         }
-        None
+        Ok(None)
     }
 
     /// Takes a timer that may fire now. The ranges take turns. Without one, returns the shortest wait of those in memory.
@@ -301,20 +304,28 @@ impl TimersState {
         found.ok_or(kept_for)
     }
 
-    fn fire(&mut self, TimerEntry { timer, namespace, run_id }: TimerEntry, permit: OwnedSemaphorePermit, now: Instant) {
+    fn fire(&mut self, TimerEntry { timer, namespace }: TimerEntry, permit: OwnedSemaphorePermit, now: Instant) -> Result<(), StoreError> {
+        let Some(run_id) = self.with.store.run_id_of(&timer)? else { return Ok(()) };
+        handles::TIMER_DELAY.record(self.with.clock.now().0.saturating_sub(self.moved(&timer).0).max(0) as f64 / 1000.0);
         let command = Command::FireTimer { step: timer.step.clone(), kind: timer.kind, due: timer.due };
         let reply = Reply::within(move |_| drop(permit));
         let request = Request { uid: Some(timer.uid), ask: Ask::Command(command), credit: None, reply, permit: None };
         self.with.led.deliver(&RunKey::new(&namespace, &run_id), request);
         self.fired.insert(timer, now + FIRE_AGAIN);
         self.restart_at = self.restart_at.min(now + FIRE_AGAIN);
+        Ok(())
+    }
+
+    /// When a timer is due, after the times for which the cluster was held.
+    fn moved(&self, timer: &Timer) -> Timestamp {
+        let range = self.with.ranges.iter().find(|range| timer.due <= range.last);
+        Timestamp(timer.due.0.saturating_add(range.map_or(0, |range| range.by_ms)))
     }
 
     /// Returns how long a timer has to wait by this node's clock, with the tolerance for timers of
     /// other leaders.
     fn left(&self, timer: &Timer) -> Duration {
-        let range = self.with.ranges.iter().find(|range| timer.due <= range.last);
-        let due = Timestamp(timer.due.0.saturating_add(range.map_or(0, |range| range.by_ms)));
+        let due = self.moved(timer);
         if self.own.contains(timer) {
             return self.until(due);
         }

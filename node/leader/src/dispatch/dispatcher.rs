@@ -20,7 +20,10 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Command;
-use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_base::{
+    clock::Clock,
+    observe::{handles, names},
+};
 use quorus_node_state::limits::LimitRefs;
 use quorus_proto::{
     peer::{self, link_response::Message},
@@ -361,15 +364,16 @@ impl Dispatcher {
                 }
             }
             requests.extend(tables.take_redeliveries(|shard| self.has_quorum(shard)));
-            expired = tables.waiting.expired(wall);
+            expired = tables.waiting.expired(wall, |shard| self.permit_to_fail(shard));
             self.bring_back(&mut tables);
             tables.announce();
             metrics::gauge!(names::LEASES).set(tables.leases.count() as f64);
         }
-        for task in expired {
+        for (task, permit) in expired {
+            handles::TIMER_DELAY.record(task.expires_at.map_or(0, |expired_at| wall.0.saturating_sub(expired_at.0)) as f64 / 1000.0);
             let deadline = task.deadline.unwrap_or(wall);
             let command = Command::ScheduleTimeout { step: task.step.clone(), deadline };
-            self.deliver(task, Ask::Command(command), None);
+            self.deliver(task, command, None, Some(permit));
         }
         self.send_all(requests);
         self.serve_all();

@@ -12,7 +12,6 @@ use quorus_node_state::{
 };
 
 use super::{Depth, Dispatcher};
-use crate::mailboxes::Ask;
 
 /// The permits that the leaders on this node hold, and those that they want. The limit coordinator
 /// gets this report.
@@ -105,7 +104,7 @@ impl Dispatcher {
     pub fn tasks_by_namespace(&self) -> BTreeMap<String, (u64, u64)> {
         let tables = self.inner.tables.lock();
         let mut counts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-        tables.waiting.all().for_each(|task| counts.entry(&task.key.namespace).or_default().0 += 1);
+        tables.waiting.of_namespaces().for_each(|(namespace, count)| counts.entry(namespace).or_default().0 += count);
         tables.leases.all().for_each(|lease| counts.entry(&lease.name.key.namespace).or_default().1 += 1);
         counts.into_iter().map(|(namespace, count)| (namespace.to_owned(), count)).collect()
     }
@@ -201,9 +200,13 @@ impl Dispatcher {
         };
         let Some(limit) = limits.iter().find(fails) else { return };
         for _ in 0..count {
-            let Some(task) = self.inner.tables.lock().waiting.pop_limited(limits) else { return };
+            let mut tables = self.inner.tables.lock();
+            let Some(task) = tables.waiting.pop_limited(limits) else { return };
+            // The answer to the next report refuses the other tasks.
+            let Some(permit) = self.permit_to_fail(task.shard) else { return tables.waiting.push_limited(task) };
+            drop(tables);
             let command = Command::LimitExceeded { step: task.step.clone(), limit: limit.limit.clone() };
-            self.deliver(task, Ask::Command(command), None);
+            self.deliver(task, command, None, Some(permit));
         }
     }
 

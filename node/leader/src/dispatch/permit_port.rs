@@ -14,8 +14,8 @@ use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, to_proto};
 use quorus_node_state::{
     formats::Format,
     limits::{
-        BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,
-        Reservations,
+        BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, LoweredBy, NodeReport,
+        PermitGroup, Reservations,
     },
     system::{FlowCommand, PlacementInfo, SYSTEM_GROUP, SystemCommand, SystemStore},
 };
@@ -412,12 +412,13 @@ fn group_to_proto(limits: &[LimitRef], group: &PermitGroup) -> peer::PermitGroup
         unused: group.ended.unused,
         succeeded: group.ended.succeeded,
         failed: group.ended.failed,
+        succeeded_ms: group.ended.succeeded_ms,
     }
 }
 
 fn group_from_proto(proto: peer::PermitGroup) -> (LimitRefs, PermitGroup) {
     let limits = proto.limits.into_iter().map(|limit| LimitRef { limit: limit.limit, key: limit.key }).collect();
-    let ended = EndedPermits { unused: proto.unused, succeeded: proto.succeeded, failed: proto.failed };
+    let ended = EndedPermits { unused: proto.unused, succeeded: proto.succeeded, failed: proto.failed, succeeded_ms: proto.succeeded_ms };
     (limits, PermitGroup { held: proto.held, wanted: proto.wanted, rank: proto.rank, ended })
 }
 
@@ -440,6 +441,14 @@ fn use_to_proto(key: String, used: &LimitUse, now: Millis, wall: Timestamp, has_
         outcomes: succeeded + failed,
         used: used.used.map_or(0.0, |(amount, _)| amount),
         used_until: used.used.map(|(_, until)| to_proto::time(until)),
+        concurrency: used.concurrency.unwrap_or(0),
+        lowered_at: used.lowered.map(|lowered| to_proto::time(wall.minus(Millis(now.0.saturating_sub(lowered.at.0))))),
+        lowered_because: used.lowered.map_or_else(String::new, |lowered| match lowered.by {
+            LoweredBy::Failures => format!("attempts failed at a concurrency of {}", lowered.from),
+            LoweredBy::Durations { average, usual } => {
+                format!("attempts took {average} at a concurrency of {}, and usually take {usual}", lowered.from)
+            }
+        }),
     }
 }
 

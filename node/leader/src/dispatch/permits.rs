@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_engine::{RunUid, StepId};
+use quorus_engine::{Millis, RunUid, StepId};
 use quorus_node_state::limits::{EndedPermits, LimitRefs};
 use tokio::{sync::Notify, time::Instant};
 
@@ -35,8 +35,9 @@ pub enum PermitEnd {
 struct Holder {
     limits: LimitRefs,
     shard: u32,
-    /// When the permit was reserved. `None` once its task is leased.
-    reserved_at: Option<Instant>,
+    is_leased: bool,
+    /// When the permit was reserved, and later when its task was leased.
+    since: Instant,
 }
 
 /// All permits of the leaders on this node.
@@ -57,14 +58,14 @@ impl Permits {
 
     /// Counts a permit for a task that now waits for a worker.
     pub fn reserve(&mut self, uid: RunUid, step: StepId, shard: u32, limits: LimitRefs) {
-        self.hold(uid, step, Holder { limits, shard, reserved_at: Some(Instant::now()) });
+        self.hold(uid, step, Holder { limits, shard, is_leased: false, since: Instant::now() });
     }
 
     /// Counts a permit for an attempt that an earlier leader leased. Does nothing if no limits
     /// apply to it.
     pub fn inherit(&mut self, uid: RunUid, step: StepId, shard: u32, limits: LimitRefs) {
         if !limits.is_empty() {
-            self.hold(uid, step, Holder { limits, shard, reserved_at: None });
+            self.hold(uid, step, Holder { limits, shard, is_leased: true, since: Instant::now() });
         }
     }
 
@@ -80,7 +81,7 @@ impl Permits {
         if !self.holders.is_empty()
             && let Some(holder) = self.holders.get_mut(&(uid, step.clone()))
         {
-            holder.reserved_at = None;
+            (holder.is_leased, holder.since) = (true, Instant::now());
         }
     }
 
@@ -95,7 +96,10 @@ impl Permits {
             let ended = self.ended.entry(holder.limits).or_default();
             match how {
                 PermitEnd::Unused => ended.unused += 1,
-                PermitEnd::Succeeded => ended.succeeded += 1,
+                PermitEnd::Succeeded => {
+                    ended.succeeded += 1;
+                    ended.succeeded_ms += Millis::of(holder.since.elapsed()).0;
+                }
                 PermitEnd::Failed => ended.failed += 1,
                 PermitEnd::Neutral => {}
             }
@@ -128,7 +132,7 @@ impl Permits {
         while let Some((_, limits)) = self.lingering.pop_front_if(|(until, _)| *until <= now) {
             self.uncount(&limits);
         }
-        let idle = self.holders.iter().filter(|(_, holder)| holder.reserved_at.is_some_and(|since| now >= since + IDLE));
+        let idle = self.holders.iter().filter(|(_, holder)| !holder.is_leased && now >= holder.since + IDLE);
         idle.map(|(id, _)| id.clone()).collect()
     }
 
@@ -156,6 +160,7 @@ impl Permits {
             ended.unused += more.unused;
             ended.succeeded += more.succeeded;
             ended.failed += more.failed;
+            ended.succeeded_ms += more.succeeded_ms;
         }
     }
 
@@ -209,7 +214,7 @@ mod tests {
     #[test]
     fn a_report_without_an_answer_gives_no_token_back_twice() {
         let mut permits = Permits::default();
-        permits.repeat([(limits(), EndedPermits { unused: 2, succeeded: 0, failed: 1 })].into_iter());
+        permits.repeat([(limits(), EndedPermits { unused: 2, failed: 1, ..EndedPermits::default() })].into_iter());
         assert_eq!(permits.take_ended()[&limits()], EndedPermits { failed: 1, ..EndedPermits::default() });
     }
 

@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorus_engine::{Command, Rejection};
-use tokio::time::Instant;
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::{
     Dispatcher, PermitEnd, SubQueue, WaitingTask,
@@ -86,9 +86,8 @@ impl Dispatcher {
             let session = tables.sessions.get(key).filter(|session| session.credits > 0 && !tables.sessions.is_drained(session))?;
             let can_take =
                 |sub_queue: &SubQueue| !tables.is_paused(&sub_queue.queue) && session.can_take(sub_queue) && tables.has_room(sub_queue);
-            let next = tables.waiting.next_for(&session.queues, tables.sessions.last_served(key), can_take)?;
-            let (uid, step) = (next.uid, next.step.clone());
-            let credit = tables.sessions.take_from(key, next.slots)?;
+            let (uid, step, slots) = tables.waiting.next_for(&session.queues, tables.sessions.last_served(key), can_take)?;
+            let credit = tables.sessions.take_from(key, slots)?;
             let Some(task) = tables.waiting.remove(uid, &step) else {
                 tables.sessions.release(credit);
                 return None;
@@ -111,21 +110,29 @@ impl Dispatcher {
             };
             drop(tables);
             let command = Command::Lease { step: task.step.clone(), worker: credit.worker.clone() };
-            self.deliver(task, Ask::Command(command), Some(credit));
+            self.deliver(task, command, Some(credit), None);
         }
     }
 
     /// Sends a request about a task that was taken out of its sub-queue. If nothing can be decided,
-    /// the task is queued again.
-    pub(super) fn deliver(&self, task: WaitingTask, ask: Ask, credit: Option<Credit>) {
+    /// the task is queued again. A request has a worker's credit or a [permit](Self::permit_to_fail), which bound their number.
+    pub(super) fn deliver(&self, task: WaitingTask, command: Command, credit: Option<Credit>, permit: Option<OwnedSemaphorePermit>) {
         let credit = credit.map(|credit| ReservedCredit::new(self.inner.clone(), credit));
         // This node does not lead the shard any more. The next leader finds the task in the shard's
         // state.
         let Some(led) = self.inner.shards.get(task.shard) else { return };
         let (dispatcher, term) = (self.clone(), led.term);
         let (uid, key) = (task.uid, task.key.clone());
-        let reply = Reply::within(move |answer| dispatcher.answered(term, task, &answer));
-        led.deliver(&key, Request { uid: Some(uid), ask, credit, reply, permit: None });
+        let reply = Reply::within(move |answer| {
+            drop(permit);
+            dispatcher.answered(term, task, &answer);
+        });
+        led.deliver(&key, Request { uid: Some(uid), ask: Ask::Command(command), credit, reply, permit: None });
+    }
+
+    /// A permit to fail a waiting task of a shard. `None` while many runs of its group are deciding about such failures.
+    pub(super) fn permit_to_fail(&self, shard: u32) -> Option<OwnedSemaphorePermit> {
+        self.inner.shards.get(shard)?.task_failures.try_acquire_owned().ok()
     }
 
     fn answered(&self, term: u64, task: WaitingTask, answer: &Result<Answer, Refusal>) {

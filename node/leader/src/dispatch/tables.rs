@@ -153,8 +153,7 @@ impl Tables {
             self.permits.changed().notify_one();
             return None;
         }
-        let sub_queue = task.sub_queue();
-        self.waiting.push(task).then_some(sub_queue)
+        self.waiting.push(task)
     }
 
     /// Forgets the tasks and leases of a shard. Its permits still count for the time `linger`,

@@ -22,7 +22,10 @@ use quorus_node_state::{replica::RecordAnswer, system::SystemStore};
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError};
 use ractor::ActorRef;
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::Instant,
+};
 
 use super::{Decided, Refusal, Request, mailbox::Mailbox};
 
@@ -48,6 +51,8 @@ pub struct LedShard {
     pub term: u64,
     /// The Raft group of the shard.
     pub group: Group,
+    /// Bounds the runs of the group that are woken at a time because a waiting task has to fail.
+    pub(crate) task_failures: Arc<Semaphore>,
     system: SystemStore,
     inner: Arc<LedInner>,
 }
@@ -62,9 +67,16 @@ struct LedInner {
 
 impl LedShard {
     /// Creates a leadership. The caller has already applied the record that opens its epoch.
-    pub fn new(shard: u32, term: u64, group: Group, system: SystemStore, supervisor: ActorRef<ShardMessage>) -> Self {
+    pub fn new(
+        shard: u32,
+        term: u64,
+        group: Group,
+        task_failures: Arc<Semaphore>,
+        system: SystemStore,
+        supervisor: ActorRef<ShardMessage>,
+    ) -> Self {
         let inner = LedInner { supervisor, ended: AtomicBool::new(false), mailboxes: Mutex::default(), definitions: Mutex::default() };
-        Self { shard, term, group, system, inner: Arc::new(inner) }
+        Self { shard, term, group, task_failures, system, inner: Arc::new(inner) }
     }
 
     /// True if the shard, whose state is `store`, has a definition. Each start asks this.

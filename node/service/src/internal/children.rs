@@ -356,6 +356,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         dry_run: child.dry_run,
         key_seed: KeySeed::from_bytes(&child.key_seed).filter(|_| format >= Format::V6),
         restores: child.restores,
+        timers_have_namespace: format >= Format::V6,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, None, allowed),
     };

@@ -54,6 +54,8 @@ pub struct RunInfo {
     /// How often the cluster had been restored or recovered when the run, or its first ancestor, was started. If that has happened
     /// again since, steps may have been executed without a record. Since format 6.
     pub restores: u32,
+    /// True if the index entries of the run's timers have its namespace. Since format 6.
+    pub timers_have_namespace: bool,
 }
 
 impl RunInfo {

@@ -50,8 +50,8 @@ pub use policy::{override_scope, policy_mode, policy_point};
 pub use quorus_rules::{cut, plural};
 pub use reason::Reason;
 pub use resource::{
-    breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,
-    slo_state, trigger_auth, trigger_format, trigger_source, trigger_start,
+    breaker, budget_use, concurrency, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand,
+    slo_left, slo_state, trigger_auth, trigger_format, trigger_source, trigger_start,
 };
 pub use rollback::RollbackLine;
 

@@ -86,6 +86,15 @@ pub fn trigger_start(spec: &TriggerSpec) -> EventRun {
     spec.start.clone().or_else(of_signal).unwrap_or_default()
 }
 
+/// The concurrency of a limit, or its bounds if it adapts. Empty if the limit has none.
+pub fn concurrency(spec: &LimitSpec) -> String {
+    match (spec.min_concurrency, spec.concurrency) {
+        (_, 0) => String::new(),
+        (0, most) => most.to_string(),
+        (least, most) => format!("{least} to {most}"),
+    }
+}
+
 /// The task type, host or condition that a limit applies to, or `named` if it only applies to steps that name it.
 pub fn limit_target(spec: &LimitSpec) -> String {
     match &spec.target {

@@ -217,6 +217,7 @@ pub(crate) fn run_info() -> impl Strategy<Value = RunInfo> {
                 dry_run: uid.is_multiple_of(2),
                 key_seed: uid.is_multiple_of(3).then(|| quorus_engine::KeySeed(uid.to_le_bytes())),
                 restores: steps_total / 2,
+                timers_have_namespace: steps_total.is_multiple_of(2),
                 input,
                 labels,
                 principal,

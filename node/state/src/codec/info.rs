@@ -55,6 +55,7 @@ pub fn info_from_proto(proto: log::RunInfo) -> Result<RunInfo, CodecError> {
         dry_run: proto.dry_run,
         key_seed: (!proto.key_seed.is_empty()).then(|| key_seed_from_proto(&proto.key_seed)).transpose()?,
         restores: proto.restores,
+        timers_have_namespace: proto.timers_have_namespace,
     })
 }
 
@@ -83,6 +84,7 @@ fn without_input(info: &RunInfo) -> log::RunInfo {
         dry_run: info.dry_run,
         key_seed: info.key_seed.map(|seed| Bytes::copy_from_slice(&seed.0)).unwrap_or_default(),
         restores: info.restores,
+        timers_have_namespace: info.timers_have_namespace,
     }
 }
 

@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorus_engine::{Millis, Timestamp};
 
 use super::{
-    Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup, Reservations,
+    Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, Lowered, PermitGroup, Reservations,
+    adaptive::Adaptive,
     attempts::AttemptBudgets,
     rates::{Rates, SWEEP_EVERY},
 };
@@ -29,6 +30,8 @@ use super::{
 const GRANTED_AT_ONCE: u32 = 256;
 /// A node counts as alive if it has reported within this time.
 const FRESH: Millis = Millis(2_000);
+/// The adapted concurrency of a key is forgotten when the key has had no attempt for this long.
+const ADAPTED_KEPT: Millis = Millis(60_000);
 
 /// How long a new coordinator waits before it grants permits.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +81,10 @@ pub struct LimitUse {
     pub ended: (u32, u32),
     /// Amount of the budget that attempts have used, and the time at which the budget starts again.
     pub used: Option<(f64, Timestamp)>,
+    /// The concurrency at the moment, if it adapts.
+    pub concurrency: Option<u32>,
+    /// When and why it was last lowered.
+    pub lowered: Option<Lowered>,
 }
 
 #[derive(Default)]
@@ -105,6 +112,7 @@ pub struct LimitCoordinator {
     in_use: BTreeMap<LimitRef, u32>,
     rates: Rates,
     breakers: BTreeMap<LimitRef, Breaker>,
+    adapted: BTreeMap<LimitRef, Adaptive>,
     attempts: AttemptBudgets,
     /// When idle buckets and breakers were last forgotten.
     swept_at: Millis,
@@ -125,6 +133,7 @@ impl LimitCoordinator {
             in_use: BTreeMap::new(),
             rates: Rates::new(began, reserved),
             breakers: BTreeMap::new(),
+            adapted: BTreeMap::new(),
             attempts: AttemptBudgets::default(),
             swept_at: began,
         }
@@ -156,11 +165,11 @@ impl LimitCoordinator {
         self.down.retain(|shard, _| !report.shards.contains(shard));
         let mut wanted: Vec<usize> = (0..report.groups.len()).filter(|index| report.groups[*index].1.wanted > 0).collect();
         wanted.sort_by_key(|index| report.groups[*index].1.rank);
+        let groups: BTreeMap<_, _> = report.groups.iter().cloned().collect();
+        self.count(&groups, true);
         for (limits, group) in &report.groups {
             self.take_ended(now, rules, limits, group);
         }
-        let groups: BTreeMap<_, _> = report.groups.iter().cloned().collect();
-        self.count(&groups, true);
         let node = self.nodes.entry(report.node).or_default();
         *node = Node { boot: report.boot, sequence: report.sequence, seen: now, shards: report.shards, groups };
         self.forget(now);
@@ -229,7 +238,8 @@ impl LimitCoordinator {
                 *waiting = waiting.saturating_add(group.wanted);
             }
         }
-        let known: Vec<_> = self.rates.known().chain(self.breakers.keys()).filter(|limit| of_limit(limit)).cloned().collect();
+        let known = self.rates.known().chain(self.breakers.keys()).chain(self.adapted.keys());
+        let known: Vec<_> = known.filter(|limit| of_limit(limit)).cloned().collect();
         for limit in known {
             uses.entry(limit.key.clone()).or_default();
         }
@@ -241,6 +251,10 @@ impl LimitCoordinator {
             if let (Some(spec), Some(breaker)) = (&spec.breaker, self.breakers.get_mut(&limit)) {
                 used.breaker = breaker.state(now);
                 used.ended = breaker.counts(spec, now);
+            }
+            if spec.adapts_within().is_some() {
+                used.concurrency = self.concurrency(spec, &limit);
+                used.lowered = self.adapted.get(&limit).and_then(|adaptive| adaptive.lowered);
             }
         }
         uses
@@ -311,7 +325,7 @@ impl LimitCoordinator {
         }
     }
 
-    /// Forgets full buckets and idle breakers. A limit can have a key for each run, so their number would grow without a bound.
+    /// Forgets full buckets, idle breakers and unused concurrencies. A limit can have a key for each run, so their number would grow without a bound.
     fn forget_idle_keys(&mut self, now: Millis, rules: &LimitRules) {
         if now.0 < self.swept_at.0 + SWEEP_EVERY.0 {
             return;
@@ -322,6 +336,10 @@ impl LimitCoordinator {
             let spec = rules.get(&limit.limit).and_then(|spec| spec.breaker.as_ref());
             limit.key.is_empty() || spec.is_none_or(|spec| !breaker.is_idle(spec, now))
         });
+        self.adapted.retain(|limit, adaptive| {
+            let is_used = limit.key.is_empty() || self.in_use.contains_key(limit) || now.0 < adaptive.used_at.0 + ADAPTED_KEPT.0;
+            is_used && rules.get(&limit.limit).is_some_and(|spec| spec.adapts_within().is_some())
+        });
     }
 
     fn take_ended(&mut self, now: Millis, rules: &LimitRules, limits: &LimitRefs, group: &PermitGroup) {
@@ -331,12 +349,24 @@ impl LimitCoordinator {
             if let Some(rate) = spec.rate {
                 self.rates.give_back(rate, limit, ended.unused);
             }
-            if let Some(breaker) = &spec.breaker
-                && (ended.succeeded > 0 || ended.failed > 0)
-            {
+            let outcomes = ended.succeeded.saturating_add(ended.failed);
+            if outcomes == 0 {
+                continue;
+            }
+            if let Some(breaker) = &spec.breaker {
                 self.breakers.entry(limit.clone()).or_default().ended(breaker, now, ended.succeeded, ended.failed);
             }
+            if let Some(bounds) = spec.adapts_within() {
+                let in_use = self.in_use.get(limit).copied().unwrap_or(0).saturating_add(outcomes);
+                self.adapted.entry(limit.clone()).or_insert_with(|| Adaptive::new(in_use)).ended(&bounds, now, ended, in_use);
+            }
         }
+    }
+
+    /// How many attempts a limit allows at a time now. `None` for any number.
+    fn concurrency(&self, spec: &LimitSpec, limit: &LimitRef) -> Option<u32> {
+        let Some(bounds) = spec.adapts_within() else { return spec.concurrency };
+        Some(self.adapted.get(limit).map_or(*bounds.start(), |adaptive| adaptive.concurrency(&bounds)))
     }
 
     /// Grants as many of the wanted permits as all limits allow, and as have reserved tokens.
@@ -372,7 +402,7 @@ impl LimitCoordinator {
         for limit in limits.iter() {
             let Some(spec) = rules.get(&limit.limit) else { continue };
             let in_use = self.in_use.get(limit).copied().unwrap_or(0);
-            if spec.concurrency.is_some_and(|most| in_use >= most) {
+            if self.concurrency(spec, limit).is_some_and(|most| in_use >= most) {
                 return false;
             }
             if let Some(breaker) = &spec.breaker

@@ -8,6 +8,7 @@
 //! - [`permit`]: what nodes report about tasks that count against limits.
 //! - [`rules`]: which limits a task counts against.
 //! - [`breaker`]: stops attempts after failures.
+//! - [`adaptive`]: lowers and raises a concurrency.
 //! - [`rates`]: counts the tokens of rates, across elections.
 //! - [`meter`]: names what a budget counts.
 //! - [`coordinator`]: grants permits.
@@ -15,6 +16,7 @@
 //! The permits that a node's leaders hold, and the connection of nodes to the coordinator, are in
 //! `dispatch`.
 
+mod adaptive;
 mod attempts;
 mod breaker;
 mod coordinator;
@@ -24,6 +26,7 @@ mod rates;
 mod rules;
 mod spec;
 
+pub use adaptive::{Lowered, LoweredBy};
 pub use breaker::{Breaker, BreakerState};
 pub use coordinator::{CoordinatorTimes, Grant, LimitCoordinator, LimitUse, NodeReport};
 pub use meter::{Meter, MeterOwner};

@@ -50,4 +50,6 @@ pub struct EndedPermits {
     pub succeeded: u32,
     /// Permits whose attempts failed or timed out.
     pub failed: u32,
+    /// The sum of the durations of the attempts that succeeded, in milliseconds.
+    pub succeeded_ms: u64,
 }

@@ -1,6 +1,6 @@
 //! The definition of a limit.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use bytes::Bytes;
 use prost::Message;
@@ -27,6 +27,8 @@ pub struct LimitSpec {
     pub rate: Option<RateSpec>,
     /// How many attempts may be under way at a time. `None`: any number.
     pub concurrency: Option<u32>,
+    /// If set, the concurrency adapts between this number and `concurrency`. Since format 6.
+    pub min_concurrency: Option<u32>,
     /// Stops attempts for a while if too many fail.
     pub breaker: Option<BreakerSpec>,
     /// What a task does if the limit allows no further attempt.
@@ -124,6 +126,7 @@ impl LimitSpec {
             key: self.key.clone(),
             rate: self.rate.map(|rate| v1::Rate { count: rate.count, per: Some(duration(rate.per)), burst: rate.burst }),
             concurrency: self.concurrency.unwrap_or(0),
+            min_concurrency: self.min_concurrency.unwrap_or(0),
             breaker: self.breaker.map(|breaker| v1::Breaker {
                 failures: breaker.failures,
                 ratio: breaker.ratio,
@@ -176,6 +179,7 @@ impl LimitSpec {
                 burst: if rate.burst == 0 { rate.count.max(1) } else { rate.burst },
             }),
             concurrency: Some(spec.concurrency).filter(|most| *most > 0),
+            min_concurrency: Some(spec.min_concurrency).filter(|least| *least > 0),
             breaker: spec.breaker.map(|breaker| BreakerSpec {
                 failures: breaker.failures,
                 ratio: breaker.ratio,
@@ -213,6 +217,11 @@ impl LimitSpec {
                 .then(|| format!("limit `{name}` names no `namespaces`, so no step can name it while the rules are strict"));
         }
         (!self.is_for(namespace)).then(|| format!("limit `{name}` is not for runs of namespace `{namespace}`"))
+    }
+
+    /// The bounds of the concurrency, if it adapts.
+    pub fn adapts_within(&self) -> Option<RangeInclusive<u32>> {
+        Some(self.min_concurrency?..=self.concurrency?)
     }
 
     /// True if the limit has a budget of attempts.

@@ -54,6 +54,15 @@ impl Deletes {
     }
 }
 
+/// What all index entries of a run have in common.
+pub(super) struct RunEntries {
+    pub(super) group: GroupId,
+    pub(super) uid: RunUid,
+    pub(super) deletes: Deletes,
+    /// The value of a timer that is added: see [`timer`].
+    pub(super) timer_value: Bytes,
+}
+
 /// The index entries of a run itself, except those of the list of runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct HeadIndex {
@@ -73,13 +82,19 @@ impl HeadIndex {
         }
     }
 
+    /// True if a timer is added when the entries change from `self` to `after`.
+    pub(super) fn adds_timer(self, after: Self) -> bool {
+        adds_timer(self.timers, after.timers)
+    }
+
     /// Updates the indexes of a run whose entries change from `self` to `after`.
-    pub(super) fn write(self, after: Self, deletes: Deletes, group: GroupId, uid: RunUid, batch: &mut Batch) {
+    pub(super) fn write(self, after: Self, of: &RunEntries, batch: &mut Batch) {
+        let RunEntries { group, uid, deletes, .. } = *of;
         let key = |index| move || place::key(group, index, uid, None);
         update_key(key(PlaceIndex::Owed), self.owes, after.owes, deletes, batch);
         update_key(key(PlaceIndex::DeadLetter), self.attention, after.attention, deletes, batch);
         for ((kind, before), after) in RUN_TIMERS.into_iter().zip(self.timers).zip(after.timers) {
-            update_timer(|due| timer::key(group, &Timer { due, uid, kind, step: None }), before, after, deletes, batch);
+            update_timer(|due| timer::key(group, &Timer { due, uid, kind, step: None }), before, after, of, batch);
         }
     }
 }
@@ -110,14 +125,20 @@ impl StepIndex {
         }
     }
 
+    /// See [`HeadIndex::adds_timer`].
+    pub(super) fn adds_timer(self, after: Self) -> bool {
+        adds_timer(self.timers, after.timers)
+    }
+
     /// Updates the indexes of a step whose entries change from `self` to `after`.
-    pub(super) fn write(self, after: Self, deletes: Deletes, group: GroupId, uid: RunUid, step: &StepId, batch: &mut Batch) {
+    pub(super) fn write(self, after: Self, of: &RunEntries, step: &StepId, batch: &mut Batch) {
+        let RunEntries { group, uid, deletes, .. } = *of;
         let key = |index| move || place::key(group, index, uid, Some(step));
         update_key(key(PlaceIndex::Awaiting), self.awaiting, after.awaiting, deletes, batch);
         update_key(key(PlaceIndex::Owed), self.owes, after.owes, deletes, batch);
         update_key(key(PlaceIndex::DeadLetter), self.dead_letter, after.dead_letter, deletes, batch);
         for ((kind, before), after) in STEP_TIMERS.into_iter().zip(self.timers).zip(after.timers) {
-            update_timer(|due| timer::key(group, &Timer { due, uid, kind, step: Some(step.clone()) }), before, after, deletes, batch);
+            update_timer(|due| timer::key(group, &Timer { due, uid, kind, step: Some(step.clone()) }), before, after, of, batch);
         }
     }
 }
@@ -147,11 +168,17 @@ pub(super) struct FixedListFields {
     /// The list entry of the run as it was at the run's start. Fields that can change are empty.
     row: RunRow,
     retention: Option<Millis>,
+    timers_have_namespace: bool,
 }
 
 impl FixedListFields {
     pub(super) fn of(info: &RunInfo) -> Self {
-        Self { namespace: info.namespace.clone(), row: list::row_of(info, &RunHead::default()), retention: info.retention }
+        let (retention, timers_have_namespace) = (info.retention, info.timers_have_namespace);
+        Self { namespace: info.namespace.clone(), row: list::row_of(info, &RunHead::default()), retention, timers_have_namespace }
+    }
+
+    pub(super) fn timer_value(&self) -> Bytes {
+        if self.timers_have_namespace { Bytes::copy_from_slice(self.namespace.as_bytes()) } else { Bytes::new() }
     }
 
     pub(super) fn run_id(&self) -> &str {
@@ -255,6 +282,10 @@ fn due_times<const N: usize>(kinds: [TimerKind; N], timers: impl Iterator<Item =
     places
 }
 
+fn adds_timer<const N: usize>(before: [Option<Timestamp>; N], after: [Option<Timestamp>; N]) -> bool {
+    before.into_iter().zip(after).any(|(before, after)| after.is_some() && after != before)
+}
+
 /// Adds or removes the key of an index without values. The key is only built if something changes,
 /// which is rare.
 pub(super) fn update_key(key: impl FnOnce() -> Bytes, before: bool, after: bool, deletes: Deletes, batch: &mut Batch) {
@@ -266,20 +297,14 @@ pub(super) fn update_key(key: impl FnOnce() -> Bytes, before: bool, after: bool,
 }
 
 /// Updates the timer index when the due time of a timer changes.
-fn update_timer(
-    key: impl Fn(Timestamp) -> Bytes,
-    before: Option<Timestamp>,
-    after: Option<Timestamp>,
-    deletes: Deletes,
-    batch: &mut Batch,
-) {
+fn update_timer(key: impl Fn(Timestamp) -> Bytes, before: Option<Timestamp>, after: Option<Timestamp>, of: &RunEntries, batch: &mut Batch) {
     if before == after {
         return;
     }
     if let Some(due) = before {
-        deletes.delete(key(due), batch);
+        of.deletes.delete(key(due), batch);
     }
     if let Some(due) = after {
-        batch.put(Table::State, key(due), Bytes::new());
+        batch.put(Table::State, key(due), of.timer_value.clone());
     }
 }

@@ -18,7 +18,7 @@ use quorus_raft::{
 };
 
 pub(super) use self::purge::{PurgedRun, delete_rows, read_neighbours};
-use super::index::{ChangingListFields, Deletes, FixedListFields, HeadIndex, StepIndex, update_key};
+use super::index::{ChangingListFields, Deletes, FixedListFields, HeadIndex, RunEntries, StepIndex, update_key};
 use crate::{
     codec,
     codec::{HeadNotes, StepValues, ValueAt},
@@ -181,6 +181,8 @@ impl CachedRun {
         for (key, state) in std::mem::take(&mut self.signals) {
             batch.put(Table::State, signal::key(group, self.uid, &key), codec::encode_signal(&state));
         }
+        let adds_timer = |id: &StepId| self.steps.get(id).is_some_and(|step| step.stored.adds_timer(StepIndex::of(id, &step.state)));
+        let entries = self.entries(store, self.touched.iter().any(adds_timer))?;
         for id in std::mem::take(&mut self.touched) {
             let Some(cached) = self.steps.get_mut(&id) else { continue };
             let after = StepIndex::of(&id, &cached.state);
@@ -189,7 +191,7 @@ impl CachedRun {
             let (state, values) = (&mut cached.state, cached.values);
             let encoded = if is_kept { codec::encode_kept_step(state, values) } else { codec::encode_step(std::mem::take(state), values) };
             batch.put(Table::State, step::key(group, self.uid, &id), encoded);
-            cached.stored.write(after, self.stored.deletes, group, self.uid, &id, batch);
+            cached.stored.write(after, &entries, &id, batch);
             open = (open + u32::from(after.open)).saturating_sub(u32::from(cached.stored.open));
             cached.stored = after;
             cached.touched = false;
@@ -201,6 +203,12 @@ impl CachedRun {
         self.stored.notes.steps_open = Some(open);
         self.head_touched = false;
         self.write_head(store, batch)
+    }
+
+    /// The value of timers may take a read, so it is only there if one is added.
+    fn entries(&mut self, store: &ShardStore, adds_timer: bool) -> Result<RunEntries, StoreError> {
+        let timer_value = if adds_timer { self.listing(store)?.timer_value() } else { bytes::Bytes::new() };
+        Ok(RunEntries { group: store.group(), uid: self.uid, deletes: self.stored.deletes, timer_value })
     }
 
     /// Returns how many steps are queued or leased on disk. Deletes the index entries that an older
@@ -220,7 +228,8 @@ impl CachedRun {
         self.write_output(group, None, batch);
         batch.put(Table::State, head::key(group, self.uid), codec::encode_head(&self.head, self.stored.notes));
         let index = HeadIndex::of(&self.head);
-        self.stored.index.write(index, self.stored.deletes, group, self.uid, batch);
+        let entries = self.entries(store, self.stored.index.adds_timer(index))?;
+        self.stored.index.write(index, &entries, batch);
         self.stored.index = index;
         let list = ChangingListFields::of(&self.head, self.stored.notes.indexed);
         if self.stored.list.as_ref() != Some(&list) {

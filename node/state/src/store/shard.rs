@@ -350,6 +350,14 @@ impl ShardStore {
         timer::entries(&*self.view(), self.group, after, until, limit)
     }
 
+    /// The id of a timer's run. `None` if the run is damaged, or was removed since the timer was read.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn run_id_of(&self, timer: &Timer) -> Result<Option<String>, StoreError> {
+        timer::run_id(self.disk(), self.group, timer)
+    }
+
     /// Returns the first timer that is due later than `time`, and not later than `until`. The leader sleeps until then.
     ///
     /// # Errors

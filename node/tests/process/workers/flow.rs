@@ -311,3 +311,45 @@ async fn a_limit_that_says_so_fails_what_finds_no_room() {
     assert_eq!(end(&client, "first").await.status(), RunStatus::Succeeded);
     assert_eq!(record.attempts().len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_adaptive_limit_rises_until_attempts_fail_and_says_why_it_fell() {
+    const CAPACITY: usize = 3;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let target = Some(v1::limit_spec::Target::TaskType("work".into()));
+    let limit = v1::Limit {
+        metadata: Some(v1::Metadata { name: "adaptive".into(), ..Default::default() }),
+        spec: Some(v1::LimitSpec { target, concurrency: 50, min_concurrency: 1, ..Default::default() }),
+        ..Default::default()
+    };
+    client.apply_limit(v1::ApplyLimitRequest { limit: Some(limit), ..Default::default() }).await.unwrap();
+    let revision = apply(&client, &chain("limited", 1)).await;
+    for run in 0..40 {
+        start(&client, "limited", &format!("r-{run}"), revision).await;
+    }
+    let (service, answers) = (Arc::new(Semaphore::new(CAPACITY)), Arc::new(Semaphore::new(0)));
+    let shared = (service.clone(), answers.clone());
+    let _worker = work(&cluster, "w", 50, &Record::default(), move |_| {
+        let (service, answers) = shared.clone();
+        async move {
+            let _call = service.try_acquire().map_err(|_| TaskError::failed("Busy", "too many calls"))?;
+            answers.acquire().await.unwrap().forget();
+            Ok(Output::from(serde_json::json!(1)))
+        }
+    });
+    let adapted = |concurrency: u32, because: &'static str| {
+        let client = &client;
+        eventually("the limit has adapted, and is used in full", move || async move {
+            let status = client.list_limits(v1::ListLimitsRequest { name: "adaptive".into(), usage: false }).await.ok()?.limits.pop()?;
+            let used = status.uses.first()?;
+            (used.concurrency == concurrency && used.in_use == concurrency && used.lowered_because == because).then_some(())
+        })
+    };
+    for concurrency in 1..=CAPACITY {
+        adapted(concurrency as u32, "").await;
+        eventually("the service has the calls", || async { (service.available_permits() == CAPACITY - concurrency).then_some(()) }).await;
+        answers.add_permits(2);
+    }
+    adapted(3, "attempts failed at a concurrency of 4").await;
+}

@@ -35,6 +35,8 @@ const TERMS_EVERY_US: i64 = 1_000_000;
 
 struct Limits {
     concurrency: usize,
+    /// 0 if the concurrency does not adapt.
+    min_concurrency: usize,
     burst: i64,
     terms: Mutex<Terms>,
 }
@@ -49,14 +51,15 @@ struct Terms {
 
 pub(crate) fn new(scene: &Scene, _: &Story) -> Arc<dyn Activity> {
     let mut dice = Rng::for_purpose(scene.seed, "sizes of limits");
-    Arc::new(Limits { concurrency: *dice.one_of(&[1, 1, 2]), burst: *dice.one_of(&[1, 2]), terms: Mutex::default() })
+    let (concurrency, burst) = (*dice.one_of(&[1, 1, 2]), *dice.one_of(&[1, 2]));
+    Arc::new(Limits { concurrency, burst, min_concurrency: *dice.one_of(&[0, 1]), terms: Mutex::default() })
 }
 
 impl Limits {
     fn limits(&self) -> [String; 3] {
         let limit = |name, rule: String| document("Limit", name, &format!("namespaces: [default], {rule}"));
         [
-            limit("narrow", format!("concurrency: {}", self.concurrency)),
+            limit("narrow", format!("concurrency: {}, min_concurrency: {}", self.concurrency, self.min_concurrency)),
             limit("paced", format!("rate: {{count: 1, per: {TOKEN_EACH_MS}ms, burst: {}}}", self.burst)),
             limit("fused", format!("key: '${{input.name}}', breaker: {{failures: 1, open_for: {OPEN_MS}ms}}")),
         ]

@@ -1,9 +1,10 @@
 //! Explains why a run does not continue: what each waiting step waits for, and since when. For a
 //! run that failed or was stopped: why, and what its rollback has undone.
 
+mod overdue;
 mod whole_run;
 
-use quorus_engine::{KindName, Suspension};
+use quorus_engine::{KindName, Millis, Suspension};
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue, with_journal};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -103,7 +104,10 @@ fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
     // To find a reason, all workers are looked at. So limit the number of reasons first.
     let beyond = open.drain(open.len().min(REASONS_MAX)..).count();
     for (step, id, state) in open {
-        let (reason, since) = why(context, step, id, state);
+        let (mut reason, since) = why(context, step, id, state);
+        if is_overdue(context, id, state) {
+            reason.push_str(overdue::CATCHING_UP);
+        }
         waiting.push(v1::WaitingReason {
             step: id.to_string(),
             kind: step.kind.name().to_owned(),
@@ -140,6 +144,24 @@ fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
     (waiting, beyond + more)
 }
 
+/// True if nothing but other due runs keeps the timer of a step from firing.
+fn is_overdue(context: &ReasonContext<'_>, id: &StepId, state: &StepState) -> bool {
+    let ServiceContext { system, clock, dispatcher, .. } = context.service;
+    let fires_at = |due| system.timer_shifts().moved(due).plus(Millis::of(dispatcher.times().clock_offset_max));
+    system.held().is_none() && held_by(context, id).is_empty() && overdue::is_overdue(state, clock.now(), fires_at)
+}
+
+/// What holds up a step although its own wait may be over, as the beginning of a reason. Empty if nothing does.
+fn held_by(context: &ReasonContext<'_>, id: &StepId) -> &'static str {
+    let ReasonContext { plan, run, .. } = *context;
+    match run.head.status {
+        _ if run.head.paused_by.is_some() => "the run is paused; then ",
+        RunStatus::NeedsAttention if quorus_engine::goes_forward(plan, id) => "the run needs attention; then ",
+        _ if run.head.spent.is_some() && quorus_engine::goes_forward(plan, id) => "the budget is used up; then ",
+        _ => "",
+    }
+}
+
 const NO_ROOM: &str = "further ones wait, because the open steps of the run have 32 MiB of inputs";
 
 fn lacks_room(run: &LoadedRun) -> bool {
@@ -154,12 +176,7 @@ fn has_ended(run: &LoadedRun, id: &StepId) -> bool {
 fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &StepState) -> (String, Option<Timestamp>) {
     let ReasonContext { flow, service, plan, run } = *context;
     let dispatcher = &service.dispatcher;
-    let held = match run.head.status {
-        _ if run.head.paused_by.is_some() => "the run is paused; then ",
-        RunStatus::NeedsAttention if quorus_engine::goes_forward(plan, id) => "the run needs attention; then ",
-        _ if run.head.spent.is_some() && quorus_engine::goes_forward(plan, id) => "the budget is used up; then ",
-        _ => "",
-    };
+    let held = held_by(context, id);
     if step.is_withheld(&run.info, state, service.system.restores()) {
         return (withheld(run, id), state.ready_at);
     }

@@ -32,8 +32,10 @@ pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
             plain(&spec.rate.as_ref().map(text::rate).unwrap_or_default()),
             match (sum(|used| used.in_use), spec.concurrency) {
                 (used, 0) => html! { (used) },
-                (used, places) if spec.key.is_empty() => in_use(used, places.into()),
-                (used, places) => html! { (used) " of " (places) " each" },
+                (used, places) if spec.key.is_empty() => {
+                    in_use(used, status.uses.first().map(|used| used.concurrency).filter(|now| *now > 0).unwrap_or(places).into())
+                }
+                (used, _) => html! { (used) " of " (text::concurrency(&spec)) " each" },
             },
             html! { (sum(|used| used.waiting)) },
             breaker(text::breaker(status)),
@@ -73,14 +75,18 @@ pub(super) fn detail(params: &Params, status: &LimitStatus, why_not: Option<&str
         ("Applies to", plain(&text::limit_target(&spec))),
         ("Key", plain(&spec.key)),
         ("Rate", plain(&spec.rate.as_ref().map(text::rate).unwrap_or_default())),
-        ("At a time", html! { @if spec.concurrency > 0 { (spec.concurrency) } }),
+        ("At a time", plain(&text::concurrency(&spec))),
         ("Budget", plain(&spec.budget.as_ref().map(text::shared_budget).unwrap_or_default())),
         ("Changed", html! { "by " (by) " " (when(status.changed_at.as_ref())) }),
     ];
     let key = |used: &LimitUse| {
         vec![
             plain(&used.key),
-            html! { (used.in_use) },
+            html! {
+                (used.in_use)
+                @if used.concurrency > 0 { " of " (used.concurrency) }
+                @if used.lowered_at.is_some() { ", lowered " (when(used.lowered_at.as_ref())) ": " (used.lowered_because) }
+            },
             html! { (used.waiting) },
             html! { @if spec.rate.is_some() { (used.tokens) } },
             html! {

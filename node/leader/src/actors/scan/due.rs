@@ -4,7 +4,10 @@
 //! namespace is *behind* from this position on. The scan passes its further timers, so they delay no other namespace. They are
 //! read again from that position when there is room.
 
-use std::{collections::BTreeMap, ops::Bound};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use quorus_engine::{RunUid, TimerKind, Timestamp};
 use quorus_node_state::store::{StoreError, Timer, TimerEntry};
@@ -37,8 +40,8 @@ pub(in crate::actors) enum Verdict {
 pub(in crate::actors) struct DueTimers {
     /// The scan has read the index up to here.
     scanned: Timer,
-    /// The timers in memory with the ids of their runs, by namespace.
-    ready: BTreeMap<String, BTreeMap<Timer, String>>,
+    /// The timers in memory, by namespace.
+    ready: BTreeMap<String, BTreeSet<Timer>>,
     /// For each namespace that is behind, the position after which its timers are not in memory.
     behind: BTreeMap<String, Timer>,
     /// The namespace that had the last turn.
@@ -116,15 +119,15 @@ impl DueTimers {
         let earlier = self.ready.range::<str, _>((Bound::Unbounded, Bound::Included(self.served.as_str())));
         let mut forgotten = Vec::new();
         let found = later.chain(earlier).find_map(|(namespace, timers)| {
-            timers.iter().find_map(|(timer, run_id)| {
-                let entry = || TimerEntry { timer: timer.clone(), namespace: namespace.clone(), run_id: run_id.clone() };
+            timers.iter().find_map(|timer| {
+                let entry = || TimerEntry { timer: timer.clone(), namespace: namespace.clone() };
                 let verdict = judge(timer);
                 forgotten.extend((verdict == Verdict::Forget).then(entry));
                 (verdict == Verdict::Fire).then(entry)
             })
         });
         for entry in forgotten.iter().chain(&found) {
-            if self.ready.get_mut(&entry.namespace).is_some_and(|timers| timers.remove(&entry.timer).is_some() && timers.is_empty()) {
+            if self.ready.get_mut(&entry.namespace).is_some_and(|timers| timers.remove(&entry.timer) && timers.is_empty()) {
                 self.ready.remove(&entry.namespace);
             }
         }
@@ -153,9 +156,9 @@ impl DueTimers {
     /// Returns false if the namespace has no room.
     fn add(&mut self, entry: &TimerEntry) -> bool {
         let timers = self.ready.entry(entry.namespace.clone()).or_default();
-        let has_room = timers.len() < PAGE || timers.contains_key(&entry.timer);
+        let has_room = timers.len() < PAGE || timers.contains(&entry.timer);
         if has_room {
-            timers.insert(entry.timer.clone(), entry.run_id.clone());
+            timers.insert(entry.timer.clone());
         }
         has_room
     }
@@ -190,11 +193,7 @@ mod tests {
         }
 
         fn page(&self, after: &Timer, most: usize) -> Result<Vec<TimerEntry>, StoreError> {
-            let entry = |(timer, namespace): (&Timer, &String)| TimerEntry {
-                timer: timer.clone(),
-                namespace: namespace.clone(),
-                run_id: String::new(),
-            };
+            let entry = |(timer, namespace): (&Timer, &String)| TimerEntry { timer: timer.clone(), namespace: namespace.clone() };
             let page: Vec<_> = self.timers.borrow().range((Bound::Excluded(after), Bound::Unbounded)).take(most).map(entry).collect();
             self.read.set(self.read.get() + page.len());
             Ok(page)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use quorus_node_request::routing::RunKey;
 
 use super::*;
 
@@ -86,7 +87,7 @@ fn a_worker_gets_the_first_task_of_the_sub_queues_that_it_fits() {
     let queues = ["q".to_owned()];
     let first = |labels: &[(&str, &str)]| {
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        waiting.next_for(&queues, "", |sub_queue| sub_queue.fits(&labels)).map(|task| !task.selectors.is_empty())
+        waiting.next_for(&queues, "", |sub_queue| sub_queue.fits(&labels)).map(|(_, step, _)| step.as_str() == "gpu")
     };
     assert_eq!(first(&[("gpu", "yes"), ("zone", "a")]), Some(true));
     assert_eq!(first(&[("gpu", "no")]), Some(false));
@@ -101,7 +102,7 @@ fn only_overdue_tasks_expire() {
     waiting.push(task("early", 3, Some(20)));
     waiting.push(task("never", 3, None));
     waiting.push_limited(task("limited", 3, Some(10)));
-    let expired: Vec<_> = waiting.expired(Timestamp(10)).into_iter().map(|task| task.step.to_string()).collect();
+    let expired: Vec<_> = waiting.expired(Timestamp(10), Some).into_iter().map(|(task, _)| task.step.to_string()).collect();
     assert_eq!(expired, ["late", "limited"]);
     assert_eq!(waiting.len(&plain()), 2);
 }
@@ -114,7 +115,7 @@ fn a_lost_shard_takes_its_tasks_along() {
     waiting.remove_shard(1);
     assert!(waiting.pop(&plain()).is_none());
     assert!(waiting.awaiting_permits().next().is_none());
-    assert!(waiting.expired(Timestamp(9)).is_empty());
+    assert!(waiting.expired(Timestamp(9), Some).is_empty());
 }
 
 #[test]
@@ -174,8 +175,8 @@ fn the_next_step_of_a_run_comes_before_newer_runs_but_not_before_a_better_priori
 fn turns(waiting: &mut Waiting, last: &str, count: usize) -> String {
     let mut served = vec![last.to_owned()];
     for _ in 0..count {
-        let next = waiting.next_for(&["q".to_owned()], served.last().unwrap(), |_| true).unwrap().clone();
-        served.push(waiting.remove(next.uid, &next.step).unwrap().key.namespace.to_string());
+        let (uid, step, _) = waiting.next_for(&["q".to_owned()], served.last().unwrap(), |_| true).unwrap();
+        served.push(waiting.remove(uid, &step).unwrap().key.namespace.to_string());
     }
     served[1..].concat()
 }
@@ -196,7 +197,7 @@ fn namespaces_take_turns_however_long_one_has_waited() {
         }
         assert_eq!(turns(&mut waiting, "b", 7), "cabcbbb");
         waiting.remove_shard(1);
-        assert!(waiting.mixed.is_empty());
+        assert!(waiting.tasks.is_empty() && waiting.classes.is_empty() && waiting.sub_queues.is_empty());
     }
 }
 
@@ -208,4 +209,32 @@ fn a_namespace_with_a_later_priority_gets_no_turn_until_it_has_aged() {
     }
     waiting.push(of("b", 0, 3, 0));
     assert_eq!(turns(&mut waiting, "a", 4), "aaba");
+}
+
+#[test]
+fn a_task_comes_out_as_it_went_in() {
+    let mut waiting = Waiting::default();
+    let limits = [quorus_node_state::limits::LimitRef { limit: "api".into(), key: "k".into() }].into();
+    let (run_since, expires_at) = (Some(Timestamp(1)), Some(Timestamp(9)));
+    let given =
+        WaitingTask { shard: 7, selectors: gpu(), slots: 2, task_type: "t".into(), limits, run_since, expires_at, ..of("n", 0, 2, 3) };
+    waiting.push(given.clone());
+    assert_eq!(waiting.pop(&given.sub_queue()), Some(given));
+}
+
+#[test]
+fn tasks_expire_only_with_permits_and_namespaces_take_turns() {
+    let mut waiting = Waiting::default();
+    for (namespace, shard, count, deadline) in [("a", 1, 1_000, 1), ("b", 1, 2, 2), ("c", 2, 5, 1)] {
+        for number in 0..count {
+            waiting.push(WaitingTask { shard, expires_at: Some(Timestamp(deadline)), ..of(namespace, number, 3, 0) });
+        }
+    }
+    let mut expire = |most| {
+        let mut permits = 0..most;
+        let expired = waiting.expired(Timestamp(2), |shard| if shard == 1 { permits.next() } else { None });
+        expired.iter().map(|(task, _)| &*task.key.namespace).collect::<String>()
+    };
+    assert_eq!([1, 1, 4].map(&mut expire), ["a", "b", "abaa"]);
+    assert_eq!(waiting.of_namespaces().collect::<Vec<_>>(), [("a", 996), ("c", 5)]);
 }

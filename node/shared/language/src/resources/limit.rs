@@ -20,6 +20,11 @@ pub fn limit_problems(limit: &Limit) -> Vec<(String, String)> {
     must(is_name(name), "metadata.name", "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`");
     let bounds = spec.rate.is_some() || spec.concurrency > 0 || spec.breaker.is_some() || spec.budget.is_some();
     must(bounds, "spec", "one of rate, concurrency, breaker and budget is needed: else nothing is limited");
+    must(
+        spec.min_concurrency <= spec.concurrency,
+        "spec.min_concurrency",
+        "needs a `concurrency` that is at least as high, as its upper bound",
+    );
     if let Some(budget) = &spec.budget {
         must(is_unit(&budget.unit), "spec.budget.unit", "must have 1 to 200 printable ASCII characters without spaces");
         must(budget.limit.is_finite() && budget.limit > 0.0, "spec.budget.limit", "must be a number above 0");
@@ -77,6 +82,7 @@ mod tests {
         let fields = |limit| limit_problems(&limit).into_iter().map(|(field, _)| field).collect::<Vec<_>>();
         assert!(fields(limit(LimitSpec { concurrency: 1, ..LimitSpec::default() })).is_empty());
         assert_eq!(fields(limit(LimitSpec::default())), ["spec"]);
+        assert_eq!(fields(limit(LimitSpec { concurrency: 1, min_concurrency: 2, ..LimitSpec::default() })), ["spec.min_concurrency"]);
         let spec = LimitSpec { rate: Some(Rate::default()), key: "${steps.a}".into(), ..LimitSpec::default() };
         assert_eq!(fields(limit(spec)), ["spec.key", "spec.rate.count"]);
     }

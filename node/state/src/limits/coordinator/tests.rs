@@ -15,6 +15,7 @@ fn refs(names: &[&str]) -> LimitRefs {
 fn rules() -> LimitRules {
     let limits = [
         LimitSpec { name: "two".into(), concurrency: Some(2), ..LimitSpec::default() },
+        LimitSpec { name: "adaptive".into(), concurrency: Some(6), min_concurrency: Some(2), ..LimitSpec::default() },
         LimitSpec { name: "rate".into(), rate: Some(RateSpec { count: 10, per: Millis(1_000), burst: 3 }), ..LimitSpec::default() },
         LimitSpec { name: "hourly".into(), rate: Some(RateSpec { count: 3, per: Millis(HOUR), burst: 3 }), ..LimitSpec::default() },
         LimitSpec {
@@ -98,7 +99,7 @@ fn group(held: u32, wanted: u32) -> PermitGroup {
 }
 
 fn ended(held: u32, succeeded: u32, failed: u32) -> PermitGroup {
-    PermitGroup { held, ended: EndedPermits { succeeded, failed, unused: 0 }, ..PermitGroup::default() }
+    PermitGroup { held, ended: EndedPermits { succeeded, failed, ..EndedPermits::default() }, ..PermitGroup::default() }
 }
 
 #[test]
@@ -111,6 +112,21 @@ fn concurrency_is_shared_by_all_nodes() {
     assert_eq!(world.report(2, &[(two.clone(), group(0, 5))]), [1]);
     let uses = world.coordinator.uses(world.now, rules().get("two").unwrap());
     assert_eq!((uses[""].in_use, uses[""].waiting), (2, 5));
+}
+
+#[test]
+fn an_adaptive_concurrency_stays_within_its_bounds_and_goes_on_after_an_election() {
+    let (mut world, limit) = (World::new(), refs(&["adaptive"]));
+    let grant = |world: &mut World, succeeded, failed| {
+        world.report(1, &[(limit.clone(), PermitGroup { wanted: 99, ..ended(0, succeeded, failed) })])[0]
+    };
+    assert_eq!([(0, 0), (2, 0), (3, 0), (4, 0), (6, 0)].map(|(succeeded, failed)| grant(&mut world, succeeded, failed)), [2, 3, 4, 6, 6]);
+    assert_eq!([6, 3].map(|failed| grant(&mut world, 0, failed)), [3, 2]);
+    let uses = world.coordinator.uses(world.now, rules().get("adaptive").unwrap());
+    let lowered = Lowered { at: world.now, from: 3, by: crate::limits::LoweredBy::Failures };
+    assert_eq!((uses[""].concurrency, uses[""].lowered), (Some(2), Some(lowered)));
+    world.elect();
+    assert_eq!(world.report(1, &[(limit.clone(), PermitGroup { wanted: 99, ..ended(4, 1, 0) })]), [1]);
 }
 
 #[test]

@@ -175,6 +175,11 @@ proptest! {
             paged.extend(page);
         }
         prop_assert_eq!(&paged, &all);
+        for entry in &all {
+            let info = shard.store.info_without_input(entry.timer.uid).unwrap().unwrap();
+            let value = shard.disk.get(Table::State, &crate::store::index::timer::key(GROUP, &entry.timer)).unwrap().unwrap();
+            prop_assert_eq!((&entry.namespace, !value.is_empty()), (&info.namespace, info.timers_have_namespace));
+        }
         for (position, entry) in all.iter().enumerate() {
             let due = entry.timer.due;
             let until: Vec<_> = all.iter().filter(|other| other.timer.due <= due).cloned().collect();
@@ -186,7 +191,7 @@ proptest! {
                 prop_assert_eq!(shard.store.next_timer_after(due, later.due).unwrap(), Some(later));
             }
             let run = &world.runs[&entry.timer.uid];
-            prop_assert_eq!((entry.namespace.as_str(), &entry.run_id), (NAMESPACE, &run.info().run_id));
+            prop_assert_eq!((entry.namespace.as_str(), &shard.store.run_id_of(&entry.timer).unwrap().unwrap()), (NAMESPACE, &run.info().run_id));
         }
     }
 

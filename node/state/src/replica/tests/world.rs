@@ -175,6 +175,7 @@ impl World {
             steps_total: plan.steps.len() as u32,
             deadline: Some(self.now.plus(Millis(60_000))),
             expected_by: (self.format >= Format::V3 && op.pick.is_multiple_of(3)).then(|| self.now.plus(Millis(3_000))),
+            timers_have_namespace: self.format >= Format::V6 && self.entries.len().is_multiple_of(2),
             ..RunInfo::default()
         };
         let info = language::with_language(info, op);

@@ -1,8 +1,10 @@
 //! The durable timers of a shard, ordered by due time.
 //!
-//! `[group]'T'[due][uid][kind u8][step]` -> nothing. Each timer belongs to a field of a run or step
-//! that holds its due time (see [`TimerKind`]). It is written and deleted together with this field,
-//! so the index always equals the state.
+//! `[group]'T'[due][uid][kind u8][step]` -> the namespace of the run, or nothing if the run was started before format 6. So a leader
+//! finds the timers of one namespace among millions of another without reading their runs.
+//!
+//! Each timer belongs to a field of a run or step that holds its due time (see [`TimerKind`]). It is written and deleted together
+//! with this field, so the index always equals the state.
 
 use std::ops::ControlFlow;
 
@@ -33,15 +35,13 @@ pub struct Timer {
     pub step: Option<StepId>,
 }
 
-/// A timer, with the namespace and the id of its run.
+/// A timer, with the namespace of its run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimerEntry {
     /// The timer: its due time, kind, run and step.
     pub timer: Timer,
     /// Namespace of the run.
     pub namespace: String,
-    /// Id of the run.
-    pub run_id: String,
 }
 
 pub(crate) fn key(group: GroupId, timer: &Timer) -> Bytes {
@@ -62,14 +62,14 @@ pub(crate) fn parse(key: &[u8]) -> Result<Timer, StoreError> {
     Ok(Timer { due, uid, kind, step: reader.last_step()? })
 }
 
-/// Returns at most `limit` timers following `after` that are due at `until` or earlier.
-pub(crate) fn page(
+/// Returns at most `limit` timers following `after` that are due at `until` or earlier. Their namespaces may be empty.
+fn page(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
     after: Option<&Timer>,
     until: Timestamp,
     limit: usize,
-) -> Result<Vec<Timer>, StoreError> {
+) -> Result<Vec<TimerEntry>, StoreError> {
     let from = match after {
         // A key followed by a zero byte is the smallest key after it.
         Some(timer) => [key(group, timer).as_ref(), &[0]].concat().into(),
@@ -80,8 +80,8 @@ pub(crate) fn page(
     if limit == 0 || from >= end {
         return Ok(timers);
     }
-    reader.visit(&(from, end), |key, _| {
-        timers.push(parse(key)?);
+    reader.visit(&(from, end), |key, value| {
+        timers.push(TimerEntry { timer: parse(key)?, namespace: std::str::from_utf8(value).unwrap_or_default().to_owned() });
         Ok(if timers.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     Ok(timers)
@@ -105,7 +105,7 @@ pub(crate) fn first_after(
     Ok(first)
 }
 
-/// Like [`page`], with the namespaces and ids of the runs. A timer is logged and left out if these are damaged.
+/// Like [`page`], with all namespaces. A timer is left out if its namespace has to be read from a damaged run.
 pub(crate) fn entries(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
@@ -117,19 +117,34 @@ pub(crate) fn entries(
     let mut entries = Vec::with_capacity(timers.len());
     loop {
         let mut left_out = None;
-        for timer in timers {
-            let Some(info) = unless_damaged(info::get(reader, group, timer.uid))? else {
-                tracing::error!(shard = group, uid = %timer.uid, "a timer of a damaged run waits until a good replica leads");
-                left_out = Some(timer);
-                break;
-            };
-            let info = info.ok_or(StoreError::Missing { what: "info", uid: timer.uid })?;
-            entries.push(TimerEntry { timer, namespace: info.namespace, run_id: info.run_id });
+        for mut entry in timers {
+            if entry.namespace.is_empty() {
+                let Some(info) = unless_damaged(info::get(reader, group, entry.timer.uid))? else {
+                    log_damage(group, &entry.timer);
+                    left_out = Some(entry.timer);
+                    break;
+                };
+                entry.namespace = info.ok_or(StoreError::Missing { what: "info", uid: entry.timer.uid })?.namespace;
+            }
+            entries.push(entry);
         }
         // Callers take a short page for the last one.
         let Some(left_out) = left_out else { return Ok(entries) };
         timers = page(reader, group, Some(&left_out), until, limit - entries.len())?;
     }
+}
+
+/// The id of a timer's run. `None` if the run is damaged, or was removed since the timer was read.
+pub(crate) fn run_id(reader: &(impl Reader + ?Sized), group: GroupId, timer: &Timer) -> Result<Option<String>, StoreError> {
+    let info = unless_damaged(info::get(reader, group, timer.uid))?;
+    if info.is_none() {
+        log_damage(group, timer);
+    }
+    Ok(info.flatten().map(|info| info.run_id))
+}
+
+fn log_damage(shard: GroupId, timer: &Timer) {
+    tracing::error!(shard, uid = %timer.uid, "a timer of a damaged run waits until a good replica leads");
 }
 
 /// Returns the number that stands for a kind of timer in keys. It is on disk: never change one.

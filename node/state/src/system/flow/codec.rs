@@ -94,7 +94,7 @@ pub(crate) fn command_from_proto(proto: log::FlowCommand) -> Result<FlowCommand,
         },
         Command::ReleaseSlot(release) => FlowCommand::ReleaseSlot { uid: uid_from_proto(&release.run_uid)?, claim: release.claim },
         Command::PutLimit(put) => FlowCommand::PutLimit {
-            limit: LimitSpec::decode(put.limit.ok_or(CodecError::Missing { what: "command PutLimit", field: "limit" })?)?,
+            limit: LimitSpec::decode(put.limit.ok_or(CodecError::Missing { what: "command PutLimit", field: "limit" })?)?.into(),
             principal: who(put.principal),
         },
         Command::DeleteLimit(delete) => FlowCommand::DeleteLimit { name: delete.name, principal: who(delete.principal) },

@@ -41,7 +41,7 @@ pub enum FlowCommand {
     /// Creates or replaces a limit.
     PutLimit {
         /// The definition of the limit.
-        limit: LimitSpec,
+        limit: Box<LimitSpec>,
         /// The principal who sent the command.
         principal: Principal,
     },

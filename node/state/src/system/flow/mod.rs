@@ -121,7 +121,7 @@ fn carry_out(
         }
         FlowCommand::ReleaseSlot { uid, claim } => Ok(FlowAnswer::Slot(slots::release(overlay, time, uid, claim, &mut changes.granted)?)),
         FlowCommand::PutLimit { limit, principal } => {
-            let changed = switches::put_limit(overlay, index, time, limit, principal)?;
+            let changed = switches::put_limit(overlay, index, time, *limit, principal)?;
             changes.switched |= changed;
             Ok(FlowAnswer::Changed { changed, revision: index, more: false })
         }

@@ -428,6 +428,7 @@ fn limit() -> LimitSpec {
         key: "${input.region}".into(),
         rate: Some(RateSpec { count: 10, per: Millis(1_000), burst: 5 }),
         concurrency: Some(3),
+        min_concurrency: None,
         breaker: Some(BreakerSpec { failures: 5, ratio: 0.5, window: Millis(60_000), open_for: Millis(30_000), probes: 2 }),
         on_exceeded: OnExceeded::Fail,
         budget: None,
@@ -466,7 +467,7 @@ fn drain(worker: &str, on: bool) -> FlowCommand {
 fn switches_and_limits_are_in_memory_and_survive_a_restart() {
     let mut group = Group::new();
     let mut watch = group.store.subscribe_flow();
-    let put = || FlowCommand::PutLimit { limit: limit(), principal: principal() };
+    let put = || FlowCommand::PutLimit { limit: limit().into(), principal: principal() };
     assert!(group.changed(put()));
     assert!(!group.changed(put()), "the same again");
     assert!(group.changed(pause("q", true)));
@@ -513,9 +514,9 @@ fn commands_and_state_keep_their_bytes() {
         ("flow_acquire_slot_v2", begin("k", 2, 7, 1_700_000_000_000, SlotConflict::Queue)),
         ("flow_set_workflow_paused_v1", pause_workflow("deploy", true)),
         ("flow_release_slot_v1", release(7, 3)),
-        ("flow_put_limit_v1", FlowCommand::PutLimit { limit: limit(), principal: principal() }),
-        ("flow_put_limit_v2", FlowCommand::PutLimit { limit: limit_with_budget(), principal: principal() }),
-        ("flow_put_limit_v3", FlowCommand::PutLimit { limit: limit_with_labels(), principal: principal() }),
+        ("flow_put_limit_v1", FlowCommand::PutLimit { limit: limit().into(), principal: principal() }),
+        ("flow_put_limit_v2", FlowCommand::PutLimit { limit: limit_with_budget().into(), principal: principal() }),
+        ("flow_put_limit_v3", FlowCommand::PutLimit { limit: limit_with_labels().into(), principal: principal() }),
         ("flow_report_meters_v1", totals(3, &[(meter(1_700_000_400_000, "eu"), 12.5)])),
         ("flow_delete_limit_v1", FlowCommand::DeleteLimit { name: "api".into(), principal: principal() }),
         ("flow_set_queue_paused_v1", pause("q", true)),
