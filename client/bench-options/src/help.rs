@@ -70,9 +70,10 @@ Examples:
   quorus bench waiting --cluster 3 --parked 10000 --for timer --runs 1000 --rate 50";
 
 pub(crate) const WAKE: &str = "\
-Only with --cluster. From the moment when the runs wake until all have ended, a client starts another run ten times a second
-(`start_ms`), and runs of another namespace wait for a second (`timer_late_ms` is what they take longer). `peak_rss_bytes` is
-that of the node with the most memory, and `cpu_ms_per_run` that of all nodes.
+Only with --cluster. From the moment when the runs wake until all have ended, a client starts
+another run ten times a second (`start_ms`). Runs of another namespace wait for a second, and
+`timer_late_ms` is what they take longer. `peak_rss_bytes` is that of the node with the most
+memory, and `cpu_ms_per_run` that of all nodes.
 
 Examples:
   quorus bench wake --cluster 3 --runs 200000
