@@ -6,8 +6,18 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, process::ExitCode};
 
-use super::{Counterexample, Results, Verdict, judge};
+use super::{Counterexample, InvariantResult, Results, Verdict, judge};
 use crate::record::folder::Folder;
+
+/// The file with the verdicts that only a running simulation can reach, such as those about its restores.
+pub const OBSERVED: &str = "observed.json";
+
+/// The verdict for the violations that a simulation has seen beside the invariants, each in a sentence. `None` without any.
+pub fn observed_violations<'a>(found: impl IntoIterator<Item = &'a String>) -> Option<InvariantResult> {
+    let mut findings = crate::Findings::default();
+    found.into_iter().for_each(|found| findings.expect(false, || Counterexample::new("", found)));
+    Some(findings.into_named("sim", "the further checks of the simulation hold", None)).filter(|result| result.verdict == Verdict::Violated)
+}
 
 /// The command line of `recheck`.
 #[derive(Debug, clap::Args)]
@@ -41,6 +51,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Judges the evidence and the journal of the experiment, and writes `results.json`.
 pub fn judge_folder(folder: &Folder) -> anyhow::Result<Results> {
     let mut results = judge(&folder.read()?);
+    let observed: Option<Vec<InvariantResult>> = folder.read_json(OBSERVED)?;
+    observed.into_iter().flatten().for_each(|result| results.add(result));
     let journal: Option<serde_json::Value> = folder.read_json("journal.json")?;
     if results.verdict != Verdict::Violated && journal.is_some_and(|journal| journal["deviated"] == true) {
         results.verdict = Verdict::Deviated;
@@ -209,6 +221,9 @@ mod tests {
         std::fs::write(folder.file("services.json"), "{}").unwrap();
         assert!(judge_folder(&folder).unwrap().reasons.concat().contains("services.json is shorter"));
         folder.write(&evidence).unwrap();
+        folder.write_json(OBSERVED, &[crate::invariants::i19_backups::judge(&evidence, &[], &["a file is missing".to_owned()])]).unwrap();
+        assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Violated);
+        std::fs::remove_file(folder.file(OBSERVED)).unwrap();
         folder.write_json("journal.json", &serde_json::json!({"deviated": true})).unwrap();
         folder.seal(["journal.json".to_owned()]).unwrap();
         assert_eq!(judge_folder(&folder).unwrap().verdict, Verdict::Deviated);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use quorus_check::{
-    self, Verdict, invariants,
+    self, Verdict, invariants, recheck,
     record::{Evidence, FaultPhase, evidence::Setup, folder::Folder},
 };
 use quorus_sdk::v1::EventType;
@@ -265,7 +265,7 @@ fn demand(world: &mut World, within: Duration, missing: impl Fn(&World) -> anyho
 /// Judges the evidence, and then the backup, whose restore ends the cluster.
 fn judge(world: &mut World, evidence: &Evidence, folder: Option<&Folder>, outcome: &mut Outcome) -> anyhow::Result<()> {
     let mut judged = quorus_check::judge(evidence);
-    world.activities.iter().flat_map(|activity| activity.judge(evidence)).for_each(|result| judged.add(result));
+    let mut observed: Vec<_> = world.activities.iter().flat_map(|activity| activity.judge(evidence)).collect();
     outcome.seen.extend(seen::count(evidence, &judged.coverage));
     if world.scene.features.has(Feature::Policies) {
         let ends = evidence.histories().into_values().flat_map(|run| &run.events).filter(|event| event.r#type() == EventType::StepEnded);
@@ -275,9 +275,10 @@ fn judge(world: &mut World, evidence: &Evidence, folder: Option<&Folder>, outcom
     outcome.met = gate::met(evidence);
     if world.scene.features.has(Feature::Backup) && world.broken.is_none() {
         let restores = Restores::run(world, evidence)?;
-        judged.add(invariants::i19_backups::judge(evidence, &restores.clusters, &restores.failures));
+        observed.push(invariants::i19_backups::judge(evidence, &restores.clusters, &restores.failures));
         outcome.seen.extend(restores.seen());
     }
+    observed.iter().for_each(|result| judged.add(result.clone()));
     outcome.seen.extend(world.story.look(|told| told.counts.clone()));
     for invariant in judged.invariants.iter().filter(|invariant| invariant.verdict == Verdict::Violated) {
         let first = invariant.violations.first().map(|violation| violation.summary.as_str()).unwrap_or_default();
@@ -287,7 +288,13 @@ fn judge(world: &mut World, evidence: &Evidence, folder: Option<&Folder>, outcom
     outcome.judged = gate::Tally::of(&judged);
     summarise(outcome, evidence, world);
     if let Some(folder) = folder {
+        if let Some(found) = world.story.look(|told| recheck::observed_violations(&told.found)) {
+            judged.add(found.clone());
+            observed.push(found);
+        }
         folder.write(evidence)?;
+        folder.write_json(recheck::OBSERVED, &observed)?;
+        folder.seal([recheck::OBSERVED.to_owned()])?;
         folder.write_json("results.json", &judged)?;
     }
     Ok(())
