@@ -160,7 +160,7 @@ pub struct Wake {
     /// What wakes them
     #[arg(long, value_enum, default_value_t)]
     pub by: WokenBy,
-    /// For `--by timer`: the runs are due so many seconds after the first start [default: 5, and one more for each 2,500 runs]
+    /// For `--by timer`: seconds from the first start until all runs are due [default: 5 + RUNS / 2500]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(2..))]
     pub due_after: Option<u32>,
 }
