@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use quorus_engine::Timestamp;
+use quorus_engine::{Millis, Timestamp};
 use quorus_node_base::{clock::bound::UntrustedClock, observe::names};
 use quorus_node_request::definitions::schedule::Definition;
 use quorus_node_service::ServiceContext;
@@ -20,12 +20,15 @@ use quorus_proto::{
 };
 use quorus_raft::{Group, Term};
 use quorus_tasks::Restartable;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::{broadcast::error::RecvError, watch},
+    task::JoinSet,
+};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::{
-    agenda::Agenda,
+    agenda::{Agenda, Checked},
     decide::{self, Decision, DecisionInput},
     firing, missing,
 };
@@ -111,13 +114,14 @@ impl Driver {
             tokio::time::sleep(TRY_AGAIN).await;
         }
         let mut agenda = Agenda::default();
-        let mut work: JoinSet<(ScheduleKey, Option<Timestamp>)> = JoinSet::new();
+        let mut work: JoinSet<(ScheduleKey, Checked)> = JoinSet::new();
         let mut stale = true;
         loop {
             if std::mem::take(&mut stale) {
-                changes.borrow_and_update();
+                changes = changes.resubscribe();
                 self.read_agenda(&mut agenda).await;
             }
+            metrics::gauge!(names::SCHEDULES).set(agenda.count() as f64);
             let now = self.context.clock.now();
             while work.len() < AT_WORK_MAX
                 && let Some(key) = agenda.begin(now)
@@ -140,12 +144,11 @@ impl Driver {
                         agenda.repeat_checks(Timestamp(now.0 + i64::try_from(AFTER_FAULT.as_millis()).unwrap_or(0)));
                     }
                 },
-                changed = changes.changed() => {
-                    stale = true;
-                    if changed.is_err() {
-                        return;
-                    }
-                }
+                changed = changes.recv() => match changed {
+                    Ok(Some(key)) => agenda.check(key),
+                    Ok(None) | Err(RecvError::Lagged(_)) => stale = true,
+                    Err(RecvError::Closed) => return,
+                },
                 () = tokio::time::sleep(sleep) => {}
             }
         }
@@ -153,27 +156,25 @@ impl Driver {
 
     /// Makes the driver check every schedule now.
     async fn read_agenda(&self, agenda: &mut Agenda) {
-        let keys = match self.context.system.schedule_keys() {
-            Ok(keys) => keys,
-            Err(error) => {
-                tracing::error!(%error, "schedules can't be read");
-                tokio::time::sleep(AFTER_FAULT).await;
-                return;
+        loop {
+            match self.context.system.schedule_keys() {
+                Ok(keys) => return agenda.check_all(keys),
+                Err(error) => tracing::error!(%error, "schedules can't be read"),
             }
-        };
-        metrics::gauge!(names::SCHEDULES).set(keys.len() as f64);
-        agenda.check_all(keys);
+            tokio::time::sleep(AFTER_FAULT).await;
+        }
     }
 
     /// Makes the decisions about a schedule that are due, and starts its runs. Returns when to check the schedule
     /// again.
-    async fn look_at(&self, key: &ScheduleKey) -> Option<Timestamp> {
-        let soon = |pause: Duration| Some(Timestamp(self.context.clock.now().0 + i64::try_from(pause.as_millis()).unwrap_or(0)));
+    async fn look_at(&self, key: &ScheduleKey) -> Checked {
+        let soon = |pause: Duration| Checked::Until(Some(self.context.clock.now().plus(Millis::of(pause))));
         for _ in 0..ROUNDS_MAX {
             match self.round(key).await {
                 Ok(Round::Again) => {}
                 Ok(Round::Wait(pause)) => return soon(pause),
-                Ok(Round::Until(next)) => return next,
+                Ok(Round::Until(next)) => return Checked::Until(next),
+                Ok(Round::Deleted) => return Checked::Deleted,
                 Err(error) => {
                     tracing::error!(namespace = key.namespace, schedule = key.name, %error, "a schedule can't be handled");
                     return soon(AFTER_FAULT);
@@ -185,7 +186,7 @@ impl Driver {
 
     async fn round(&self, key: &ScheduleKey) -> Result<Round, String> {
         let system = &self.context.system;
-        let Some(state) = system.schedule(key).map_err(|error| error.to_string())? else { return Ok(Round::Until(None)) };
+        let Some(state) = system.schedule(key).map_err(|error| error.to_string())? else { return Ok(Round::Deleted) };
         let (schedule, definition) = system.schedule_definition(state.definition.clone())?;
         let (starting, waiting) = firing::on_their_way(system, key, &state).map_err(|error| error.to_string())?;
         let stuck = !starting.is_empty();
@@ -277,7 +278,7 @@ impl Driver {
             }
         };
         match SystemAnswer::decode(proposed.answer).map_err(|error| error.to_string())? {
-            SystemAnswer::Schedule(changed) if changed.verdict() == Verdict::Unknown => Ok(Round::Until(None)),
+            SystemAnswer::Schedule(changed) if changed.verdict() == Verdict::Unknown => Ok(Round::Deleted),
             // If the schedule was changed in the meantime, nothing was recorded. The next round
             // decides again, from the new state.
             _ => Ok(Round::Again),
@@ -302,6 +303,7 @@ enum Round {
     Wait(Duration),
     /// Check the schedule at this time. `None`: only after its next change.
     Until(Option<Timestamp>),
+    Deleted,
 }
 
 /// Counts the firings of a decision that have a final status.

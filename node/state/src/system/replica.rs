@@ -10,8 +10,8 @@ use quorus_proto::log::Origin;
 use quorus_raft::{ApplyError, Entry, Index, NodeId, StateMachine, disk::Batch};
 
 use super::{
-    AddressVerdict, ClusterInfo, Commit, HoldChange, MembersChange, Switch, SystemAnswer, SystemCommand, SystemStore, TrustChange,
-    WorkflowApplied, WorkflowVersion, access, audit,
+    AddressVerdict, ClusterInfo, Commit, HoldChange, MembersChange, ScheduleKey, Switch, SystemAnswer, SystemCommand, SystemStore,
+    TrustChange, WorkflowApplied, WorkflowVersion, access, audit,
     audit::Change,
     backup, cluster,
     cluster::{encoding, members::Changed},
@@ -36,8 +36,8 @@ pub struct SystemReplica {
 pub(super) struct Pending {
     cluster: Option<Arc<ClusterInfo>>,
     revision: Index,
-    /// True if a client changed a schedule. Decisions of the leader about firings don't count.
-    schedules: bool,
+    /// The schedules that clients have changed. Decisions of the leader about firings don't count.
+    schedules: Vec<ScheduleKey>,
     calendars: bool,
     pub(super) secrets: bool,
     access: bool,
@@ -122,8 +122,8 @@ impl StateMachine for SystemReplica {
         self.store.publish(cluster, revision);
         if calendars {
             self.store.calendars_changed();
-        } else if schedules {
-            self.store.schedules_changed();
+        } else {
+            schedules.into_iter().for_each(|key| self.store.schedules_changed(Some(key)));
         }
     }
 
@@ -172,11 +172,13 @@ pub(super) fn carry_out(
             SystemAnswer::NodeAddress(update_address(overlay, node, address, &incarnation, pending)?)
         }
         SystemCommand::ApplySchedule(command) => {
-            pending.schedules = true;
+            pending.schedules.push(ScheduleKey { namespace: command.namespace.clone(), name: command.name.clone() });
             SystemAnswer::Schedule(schedule::apply(overlay, at, command)?.into())
         }
         SystemCommand::ChangeSchedule(command) => {
-            pending.schedules |= !schedule::is_decision(&command);
+            if !schedule::is_decision(&command) {
+                pending.schedules.push(ScheduleKey { namespace: command.namespace.clone(), name: command.name.clone() });
+            }
             SystemAnswer::Schedule(schedule::change(overlay, at, *command)?.into())
         }
         SystemCommand::ApplyTrigger(command) => {

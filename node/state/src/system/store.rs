@@ -32,6 +32,9 @@ use crate::{
     store::{StoreError, mark},
 };
 
+/// If the leader has not seen this many changes of schedules yet, it checks all schedules.
+const SCHEDULE_CHANGES_MAX: usize = 4_096;
+
 /// Reads the state of group 0. Cheap to clone.
 #[derive(Clone, quorus_macros::SendSync)]
 pub struct SystemStore {
@@ -39,8 +42,8 @@ pub struct SystemStore {
     published: Arc<watch::Sender<SystemView>>,
     /// The same cluster as in `published`, for receivers that are notified only when the cluster has changed.
     cluster: Arc<watch::Sender<Option<Arc<ClusterInfo>>>>,
-    /// Counts changes of schedules, so that the leader that fires them checks them again.
-    schedules: Arc<watch::Sender<u64>>,
+    /// Names changed schedules, so that the leader that fires them checks them again.
+    schedules: broadcast::Sender<Option<ScheduleKey>>,
     secrets: Arc<watch::Sender<Arc<SecretBook>>>,
     access: Arc<watch::Sender<Arc<AccessBook>>>,
     objectives: Arc<watch::Sender<Arc<SloBook>>>,
@@ -86,7 +89,7 @@ impl SystemStore {
             disk,
             published,
             cluster,
-            schedules: Arc::default(),
+            schedules: broadcast::Sender::new(SCHEDULE_CHANGES_MAX),
             secrets,
             access,
             objectives,
@@ -235,8 +238,8 @@ impl SystemStore {
         schedule::visit_firings(&*self.disk.view(), key, before, visitor)
     }
 
-    /// Watches changes of schedules, except for decisions of the leader that fires them.
-    pub fn watch_schedules(&self) -> watch::Receiver<u64> {
+    /// Watches changes of schedules, except for decisions of the leader that fires them. `None` means that any may have changed.
+    pub fn watch_schedules(&self) -> broadcast::Receiver<Option<ScheduleKey>> {
         self.schedules.subscribe()
     }
 
@@ -283,13 +286,14 @@ impl SystemStore {
         owner::unowned(&*self.disk.view(), limit)
     }
 
-    pub(super) fn schedules_changed(&self) {
-        self.schedules.send_modify(|count| *count += 1);
+    pub(super) fn schedules_changed(&self, key: Option<ScheduleKey>) {
+        // Only the leader listens.
+        self.schedules.send(key).ok();
     }
 
     /// Calendars determine the times of schedules, and may hold changes back.
     pub(super) fn calendars_changed(&self) {
-        self.schedules_changed();
+        self.schedules_changed(None);
         self.flow.look_again();
     }
 
@@ -586,7 +590,7 @@ impl SystemStore {
         let view = read_view(&*self.disk)?;
         self.published.send_replace(view.clone());
         self.cluster.send_replace(view.cluster);
-        self.schedules_changed();
+        self.schedules_changed(None);
         Ok(())
     }
 }
