@@ -22,6 +22,7 @@ use quorus_node_base::{
     trust,
     trust::{Credentials, SecureListener, Security, Trust},
 };
+pub use quorus_node_leader::mailboxes::WOKEN_MAX;
 use quorus_node_request::audit::AuditLog;
 use quorus_node_state::archive::Storages;
 use quorus_node_workers::{
@@ -92,6 +93,8 @@ pub struct Platform {
     /// The options of the replication. The identity of the node and its Raft times are taken from
     /// the configuration.
     pub replication: Options,
+    /// How many runs leaders wake at a time. With a small number, a few runs are a backlog in a simulation.
+    pub woken_max: u32,
 }
 
 impl Platform {
@@ -128,6 +131,7 @@ impl Platform {
             storages: Storages::default(),
             outside: None,
             replication: Options { tasks, ..Options::default() },
+            woken_max: WOKEN_MAX,
         })
     }
 

@@ -123,7 +123,7 @@ pub struct ServiceContext {
 
 impl ServiceContext {
     /// What the leaders of shards need of this node.
-    pub fn for_leaders(self: &Arc<Self>, cancel_grace: Duration, run_bytes_max: usize, traces: Traces) -> LeaderContext {
+    pub fn for_leaders(self: &Arc<Self>, cancel_grace: Duration, run_bytes_max: usize, woken_max: u32, traces: Traces) -> LeaderContext {
         LeaderContext {
             node_id: self.node_id,
             boot_id: format!("{:032x}", self.boot_id),
@@ -134,6 +134,7 @@ impl ServiceContext {
             system: self.system.clone(),
             cancel_grace,
             run_bytes_max,
+            woken_max,
             retention: self.retention.clone(),
             port: self.port.clone(),
             messages: Arc::new(DeliveredMessages::new(self.clone())),

@@ -57,6 +57,7 @@ pub(super) struct Node {
     pub(super) nodes: BTreeSet<u64>,
     pub(super) folder: Folder,
     pub(super) space: DiskSpace,
+    pub(super) woken_max: u32,
     pub(super) times: Times,
     pub(super) traces: Traces,
     /// A new leader finds in the log which traces it must send again.
@@ -118,6 +119,7 @@ impl Node {
             nodes,
             folder,
             space,
+            woken_max: platform.woken_max,
             times,
             traces,
             readiness,

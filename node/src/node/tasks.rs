@@ -47,7 +47,9 @@ impl Node {
     pub(super) async fn start_leaders(&self, shards: &[Group]) -> Result<Leaders, Error> {
         let Self { config, context, readiness, shutdown, draining, stop, .. } = self;
         let ServiceContext { host, disk, fitness, clock_bound, .. } = &**context;
-        let started = supervisor::start(context.for_leaders(config.cancel_grace, config.limits.run_bytes(), self.traces.clone())).await;
+        let started =
+            supervisor::start(context.for_leaders(config.cancel_grace, config.limits.run_bytes(), self.woken_max, self.traces.clone()))
+                .await;
         let (root, ended) = started.map_err(|error| Error::Supervisor(error.to_string()))?;
         host.tasks().vital(Vital::RootActor, draining, async move { drop(ended.await) });
         host.groups().into_iter().for_each(|group| fitness.opened(group));

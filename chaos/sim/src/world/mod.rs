@@ -61,6 +61,8 @@ use super::{
 const RESTARTS_AFTER: Duration = Duration::from_secs(1);
 /// More unsynced batches than a disk ever has, so that a crash loses none that is in the write-ahead log.
 pub(super) const KEEPS_ALL: usize = usize::MAX;
+/// In every second seed, leaders wake only this many runs at a time. So timers and leases wait for their turns during the faults.
+const FEW_WOKEN: u32 = 6;
 /// What a node says when it refuses an old copy of its disk.
 const IS_OLD: &str = "is not the latest one of this node";
 /// What a node says when it refuses its disk because it has left the cluster.
@@ -120,7 +122,10 @@ impl World {
         let new_disk = if lying_disks { MemoryDisk::lying } else { MemoryDisk::new };
         let (mut machines, stops) = (BTreeMap::new(), Stops::default());
         for number in scene.machines() {
-            let machine = Machine::new(number, new_disk);
+            let mut machine = Machine::new(number, new_disk);
+            if scene.seed % 2 == 1 {
+                machine.woken_max = FEW_WOKEN;
+            }
             machine.clock.set(scene.offsets.get(&number).copied().unwrap_or_default());
             machines.insert(number, machine.clone());
             let (scene, stops, story, activities) = (scene.clone(), stops.clone(), story.clone(), activities.clone());

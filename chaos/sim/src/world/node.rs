@@ -62,6 +62,8 @@ pub(crate) struct Machine {
     pub(crate) clock: OffClock,
     /// The room on its disk.
     pub(crate) space: DiskSpace,
+    /// How many runs its leaders wake at a time.
+    pub(crate) woken_max: u32,
     new_disk: fn() -> MemoryDisk,
     disks: Arc<Mutex<Disks>>,
 }
@@ -79,7 +81,8 @@ impl Machine {
     /// A machine with an empty disk.
     pub(crate) fn new(number: u64, new_disk: fn() -> MemoryDisk) -> Self {
         let disks = Disks { current: Arc::new(new_disk()), latest: None, joins: false };
-        Self { number, clock: OffClock::default(), space: DiskSpace::simulated(number), new_disk, disks: Arc::new(Mutex::new(disks)) }
+        let (clock, woken_max) = (OffClock::default(), quorus_node::platform::WOKEN_MAX);
+        Self { number, clock, space: DiskSpace::simulated(number), woken_max, new_disk, disks: Arc::new(Mutex::new(disks)) }
     }
 
     /// The disk that the node has now.
@@ -157,6 +160,7 @@ pub(crate) async fn run(machine: Machine, config: Config, replication: Options, 
         space: machine.space,
         storages: storage::of_nodes(),
         replication,
+        woken_max: machine.woken_max,
     };
     let ended = node::run_on(platform, config, Readiness::default(), super::hooks::open(), stop).await;
     story.node_ended(machine.number, ended.map_or_else(|error| with_causes(&error), |()| IN_ORDER.to_owned()));

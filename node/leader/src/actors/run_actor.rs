@@ -22,8 +22,8 @@ use std::{
 
 use bytes::Bytes;
 use quorus_engine::{
-    ApprovalsBehind, Command, Context, Decision, Event, EventKind, Millis, NextState, Outcome, Plan, Rejection, Run, RunUid, StepStatus,
-    decide_with_state,
+    ApprovalsBehind, Command, Context, Decision, Event, EventKind, Millis, NextState, Outcome, Owed, Plan, Rejection, Run, RunUid,
+    StepStatus, decide_with_state,
 };
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
 use quorus_node_request::routing::RunKey;
@@ -135,10 +135,12 @@ impl Actor for RunActor {
 
 impl RunState {
     /// True if the run is not worth its memory: it has ended, or it only waits on a crowded node, after its start or a timer.
+    /// A run that has ended and still has its concurrency slot will record the release in a moment.
     fn expects_nothing(&self, was_woken: bool) -> bool {
         let Some(run) = &self.run else { return false };
         let has_tasks = || run.open_steps().any(|(_, step)| matches!(step.status, StepStatus::Queued | StepStatus::Leased));
-        run.head().status.is_final() || (was_woken && self.with.context.is_crowded() && !has_tasks())
+        let is_done = run.head().status.is_final() && !run.head().owes().any(|owed| matches!(owed, Owed::ReleaseSlot));
+        is_done || (was_woken && self.with.context.is_crowded() && !has_tasks())
     }
 
     /// Decides requests and carries out the decisions. Returns the requests that have to be decided
@@ -240,6 +242,9 @@ impl RunState {
                 let Some(uid) = current else { return Ok(Err(Rejection::UnknownRun.into())) };
                 turn.has_advanced |= matches!(command, Command::Advance);
                 let too_late = self.too_late(command);
+                if let Command::Complete { attempt, outcome: Outcome::Succeeded(_) } = command {
+                    draw.follow(uid, &attempt.step);
+                }
                 Ok(self.command(command, turn, draw).and_then(|_| too_late.map_or(Ok(Answer { uid, existing: false }), Err)))
             }
             Ask::Change { request_id, digest, command } => {

@@ -31,7 +31,7 @@ use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
 use quorus_tasks::SHARD_ACTORS;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use super::{
@@ -42,11 +42,11 @@ use super::{
     proposer::Proposer,
     retention::{Purger, PurgerState, Retention},
     run_actor::{RunActor, RunArguments},
-    timers::{self, TimerMessage, Timers, TimersArguments},
+    timers::{TimerMessage, Timers, TimersArguments},
 };
 use crate::{
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
-    mailboxes::{LedShard, ShardMessage},
+    mailboxes::{LedShard, ShardMessage, WakePermits},
     traces::{ShardTraces, Traces, repeat_ended},
 };
 
@@ -85,6 +85,8 @@ pub struct LeaderContext {
     pub cancel_grace: Duration,
     /// The most bytes that the values of a run may have together.
     pub run_bytes_max: usize,
+    /// See [`crate::mailboxes::WOKEN_MAX`].
+    pub woken_max: u32,
     /// How long ended runs are kept.
     pub retention: Retention,
     /// Sends commands to the leader of group 0.
@@ -126,9 +128,7 @@ pub struct LedGroup {
     pub(crate) term: u64,
     proposer: Proposer,
     pauses: Pauses,
-    timer_permits: Arc<Semaphore>,
-    /// Apart from those of timers, which wait for their permits and would get all.
-    task_failures: Arc<Semaphore>,
+    permits: WakePermits,
     long_scans: Arc<tokio::sync::Mutex<()>>,
     _pause_task: DropGuard,
 }
@@ -139,8 +139,7 @@ impl LedGroup {
         let (pauses, pause_task) = Pauses::start(context.system.clone(), context.port.clone());
         let (shards, all) = (group.shards(), context.system.cluster().map_or(1, |cluster| cluster.shard_count));
         Self {
-            timer_permits: timers::permits(shards.end - shards.start, all),
-            task_failures: timers::permits(shards.end - shards.start, all),
+            permits: WakePermits::new(context.woken_max, shards.end - shards.start, all),
             long_scans: Arc::default(),
             proposer: Proposer::start(group.clone(), term, context.system.clone(), context.port.tasks()),
             group,
@@ -278,8 +277,8 @@ impl ShardState {
         self.context.system.marks().learn(store.mark()?);
         let (waiting, leases) = outstanding(shard, &self.context, &store, self.context.fitness.is_kept(group.id())).await?;
         let (queued, leased) = (waiting.len(), leases.len());
-        let task_failures = self.led_group.task_failures.clone();
-        let led = LedShard::new(shard, term, group.clone(), task_failures, self.context.system.clone(), myself.clone());
+        let permits = self.led_group.permits.clone();
+        let led = LedShard::new(shard, term, group.clone(), permits, self.context.system.clone(), myself.clone());
         let dispatcher = self.context.dispatcher.clone();
         let with = PurgerState {
             led: led.clone(),
@@ -294,7 +293,7 @@ impl ShardState {
         };
         Actor::spawn_linked(None, Purger, with, myself.get_cell()).await?;
         let ranges = self.context.system.timer_shifts().ranges();
-        let (clock, permits) = (self.context.clock.clone(), self.led_group.timer_permits.clone());
+        let (clock, permits) = (self.context.clock.clone(), led.permits.timers.clone());
         let long_scans = self.led_group.long_scans.clone();
         let with = TimersArguments { led: led.clone(), store: store.clone(), clock, dispatcher, permits, long_scans, ranges };
         let (timers, _) = Actor::spawn_linked(None, Timers, with, myself.get_cell()).await?;

@@ -53,19 +53,9 @@ const READ_AT_ONCE: usize = 1_024;
 const FIRE_FOR: Duration = Duration::from_millis(20);
 /// Pause between two restarts of the scan while a namespace is behind. Each restart reads all due timers again.
 const RESTART_BEHIND: Duration = Duration::from_secs(60);
-/// How many timers of a cluster may wait for their decisions at a time. Admission sees a backlog only from twice this number on.
-const FIRED_MAX: u32 = 256;
-/// Each group gets its part of [`FIRED_MAX`], but at least this many.
-const FIRED_MIN: u32 = 32;
 /// The longest sleep. The search for the next timer ends there, because it passes deleted timers that are not merged away yet.
 /// A timeout of a day leaves one for each attempt.
 const AHEAD: Millis = Millis(60_000);
-
-/// The permits to fire timers, for a group with `shards` of the cluster's `all` shards. Groups share none, so one without a
-/// quorum stops no other.
-pub(super) fn permits(shards: u32, all: u32) -> Arc<Semaphore> {
-    Arc::new(Semaphore::new((FIRED_MAX * shards / all.max(1)).clamp(FIRED_MIN, FIRED_MAX) as usize))
-}
 
 /// The actor that fires the timers of a shard.
 pub(crate) struct Timers;

@@ -1,7 +1,7 @@
 //! The credits that one decision has taken. A credit is a free slot of a worker. Credits that the decision
 //! does not spend are returned when this value is dropped.
 
-use quorus_engine::{Credits, PlannedStep, PlannedTask, Route, RunInfo, WorkerId};
+use quorus_engine::{Credits, PlannedStep, PlannedTask, Route, RunInfo, RunUid, StepId, WorkerId};
 
 use super::{Dispatcher, Selectors, SubQueue};
 use crate::mailboxes::{Credit, ReservedCredit};
@@ -13,12 +13,18 @@ pub struct CreditDraw<'a> {
     /// The namespace of the run.
     namespace: &'a str,
     taken: Vec<Credit>,
+    succeeded: Option<(RunUid, StepId)>,
 }
 
 impl<'a> CreditDraw<'a> {
     /// A new decision has no worker credits yet. `namespace` is that of the run.
     pub fn new(dispatcher: &'a Dispatcher, namespace: &'a str) -> Self {
-        Self { dispatcher, namespace, taken: Vec::new() }
+        Self { dispatcher, namespace, taken: Vec::new(), succeeded: None }
+    }
+
+    /// Prefers the worker of this step for the next task. One packet then has both the answer to its outcome and that task.
+    pub fn follow(&mut self, uid: RunUid, step: &StepId) {
+        self.succeeded = Some((uid, step.clone()));
     }
 
     /// Adds a worker's credit that was reserved for this decision.
@@ -45,7 +51,7 @@ impl Credits for CreditDraw<'_> {
         }
         let selectors = if task.selectors.is_empty() { Selectors::default() } else { task.selectors(route).clone().into() };
         let sub_queue = SubQueue { queue: queue.to_owned(), selectors, slots: task.slots, task_type: task.task_type.clone() };
-        let credit = self.dispatcher.take(&sub_queue, self.namespace)?;
+        let credit = self.dispatcher.take_after(&sub_queue, self.namespace, self.succeeded.take())?;
         let worker = credit.worker.clone();
         self.taken.push(credit);
         Some(worker)

@@ -215,6 +215,16 @@ impl Dispatcher {
     /// queue is paused, if no worker is free, or if the node grants no leases now. `namespace` is that
     /// of the run.
     pub fn take(&self, sub_queue: &SubQueue, namespace: &str) -> Option<Credit> {
+        self.take_after(sub_queue, namespace, None)
+    }
+
+    /// Like [`Self::take`], but prefers the worker of a step that has just succeeded.
+    pub(super) fn take_after(
+        &self,
+        sub_queue: &SubQueue,
+        namespace: &str,
+        succeeded: Option<(quorus_engine::RunUid, quorus_engine::StepId)>,
+    ) -> Option<Credit> {
         if !self.inner.grants_leases() {
             return None;
         }
@@ -223,6 +233,9 @@ impl Dispatcher {
         let sub_queue = part.as_ref().unwrap_or(sub_queue);
         if tables.waiting.len(sub_queue) > 0 || tables.is_paused(&sub_queue.queue) {
             return None;
+        }
+        if let Some(session) = succeeded.and_then(|(uid, step)| tables.leases.of_step(uid, &step)?.session) {
+            tables.sessions.prefer(session, &sub_queue.queue);
         }
         tables.take_credit(sub_queue).inspect(|credit| tables.sessions.serve(credit.session, namespace))
     }
@@ -373,7 +386,7 @@ impl Dispatcher {
             handles::TIMER_DELAY.record(task.expires_at.map_or(0, |expired_at| wall.0.saturating_sub(expired_at.0)) as f64 / 1000.0);
             let deadline = task.deadline.unwrap_or(wall);
             let command = Command::ScheduleTimeout { step: task.step.clone(), deadline };
-            self.deliver(task, command, None, Some(permit));
+            self.ask_to_fail(task, command, permit);
         }
         self.send_all(requests);
         self.serve_all();

@@ -206,7 +206,7 @@ impl Dispatcher {
             let Some(permit) = self.permit_to_fail(task.shard) else { return tables.waiting.push_limited(task) };
             drop(tables);
             let command = Command::LimitExceeded { step: task.step.clone(), limit: limit.limit.clone() };
-            self.deliver(task, command, None, Some(permit));
+            self.ask_to_fail(task, command, permit);
         }
     }
 

@@ -16,7 +16,7 @@ use super::{
     Dispatcher, PermitEnd, SubQueue, WaitingTask,
     tables::{Parked, Tables},
 };
-use crate::mailboxes::{Answer, Ask, Credit, Refusal, Reply, Request, ReservedCredit, SessionKey};
+use crate::mailboxes::{Answer, Ask, Credit, LedShard, Refusal, Reply, Request, ReservedCredit, SessionKey};
 
 /// How long a task is kept back after the engine failed on it, before it is queued again.
 const PARKED_FOR: Duration = Duration::from_secs(1);
@@ -109,18 +109,44 @@ impl Dispatcher {
                 return;
             };
             drop(tables);
-            let command = Command::Lease { step: task.step.clone(), worker: credit.worker.clone() };
-            self.deliver(task, command, Some(credit), None);
+            self.ask_for_lease(task, credit);
+        }
+    }
+
+    /// Asks a run for a lease as soon as its group has a permit. Workers may have far more credits than runs should decide at a time.
+    fn ask_for_lease(&self, task: WaitingTask, credit: Credit) {
+        let command = Command::Lease { step: task.step.clone(), worker: credit.worker.clone() };
+        let credit = Some(ReservedCredit::new(self.inner.clone(), credit));
+        let Some(led) = self.inner.shards.get(task.shard) else { return };
+        if let Ok(permit) = led.permits.leases.clone().try_acquire_owned() {
+            return self.deliver_to(&led, task, command, credit, permit);
+        }
+        let dispatcher = self.clone();
+        quorus_tasks::short("lease-turn", async move {
+            if let Ok(permit) = led.permits.leases.clone().acquire_owned().await {
+                dispatcher.deliver_to(&led, task, command, credit, permit);
+            }
+        });
+    }
+
+    /// Asks a run to fail a task that was taken out of its sub-queue.
+    pub(super) fn ask_to_fail(&self, task: WaitingTask, command: Command, permit: OwnedSemaphorePermit) {
+        // Otherwise the next leader finds the task in the shard's state.
+        if let Some(led) = self.inner.shards.get(task.shard) {
+            self.deliver_to(&led, task, command, None, permit);
         }
     }
 
     /// Sends a request about a task that was taken out of its sub-queue. If nothing can be decided,
-    /// the task is queued again. A request has a worker's credit or a [permit](Self::permit_to_fail), which bound their number.
-    pub(super) fn deliver(&self, task: WaitingTask, command: Command, credit: Option<Credit>, permit: Option<OwnedSemaphorePermit>) {
-        let credit = credit.map(|credit| ReservedCredit::new(self.inner.clone(), credit));
-        // This node does not lead the shard any more. The next leader finds the task in the shard's
-        // state.
-        let Some(led) = self.inner.shards.get(task.shard) else { return };
+    /// the task is queued again.
+    fn deliver_to(
+        &self,
+        led: &LedShard,
+        task: WaitingTask,
+        command: Command,
+        credit: Option<ReservedCredit>,
+        permit: OwnedSemaphorePermit,
+    ) {
         let (dispatcher, term) = (self.clone(), led.term);
         let (uid, key) = (task.uid, task.key.clone());
         let reply = Reply::within(move |answer| {
@@ -132,7 +158,7 @@ impl Dispatcher {
 
     /// A permit to fail a waiting task of a shard. `None` while many runs of its group are deciding about such failures.
     pub(super) fn permit_to_fail(&self, shard: u32) -> Option<OwnedSemaphorePermit> {
-        self.inner.shards.get(shard)?.task_failures.try_acquire_owned().ok()
+        self.inner.shards.get(shard)?.permits.failures.try_acquire_owned().ok()
     }
 
     fn answered(&self, term: u64, task: WaitingTask, answer: &Result<Answer, Refusal>) {

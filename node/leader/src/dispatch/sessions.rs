@@ -69,6 +69,9 @@ impl Session {
 /// far longer to start this many processes than a lease lives.
 const SHARING_MAX: usize = 16 * 1024;
 
+/// A preferred session does not pass one that has more than this many credits more.
+const LEAD_MAX: u32 = 2;
+
 /// All worker sessions that leaders on this node know.
 #[derive(Default)]
 pub struct Sessions {
@@ -250,6 +253,19 @@ impl Sessions {
         self.take_from(key, sub_queue.slots)
     }
 
+    /// Gives a session the next turn in its region, unless its worker is clearly busier than the one in turn.
+    pub fn prefer(&mut self, key: SessionKey, queue: &str) {
+        let credits = |key: &SessionKey| self.sessions.get(key).map_or(0, |session| session.credits);
+        for turns in self.by_queue.get_mut(queue).into_iter().flatten() {
+            if turns.front().is_some_and(|first| *first != key && credits(first) <= credits(&key) + LEAD_MAX)
+                && let Some(place) = turns.iter().rposition(|other| *other == key)
+            {
+                turns.remove(place);
+                turns.push_front(key);
+            }
+        }
+    }
+
     /// Takes credits of this worker's session for a task with these slots. `None` if the session has too few.
     pub fn take_from(&mut self, key: SessionKey, slots: u32) -> Option<Credit> {
         let session = self.sessions.get_mut(&key)?;
@@ -351,6 +367,19 @@ mod tests {
 
     fn key(session: u64) -> SessionKey {
         SessionKey { link: 1, session }
+    }
+
+    #[test]
+    fn a_preferred_worker_goes_first_unless_it_is_clearly_busier_or_farther_away() {
+        let mut sessions = sessions(&[("a", &["x"]), ("b", &["x"]), ("far", &["x"])]);
+        sessions.sessions.values_mut().take(2).for_each(|session| session.region = "near".to_owned());
+        sessions.set_regions("near", BTreeSet::new());
+        (0..3).for_each(|number| sessions.grant(key(number), 9));
+        let taken = [1, 1, 1, 1, 2].map(|preferred| {
+            sessions.prefer(key(preferred), "x");
+            sessions.take(&SubQueue::plain("x"), |_| false).unwrap().worker.name
+        });
+        assert_eq!(taken, ["b", "b", "b", "a", "b"]);
     }
 
     #[test]

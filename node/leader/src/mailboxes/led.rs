@@ -22,12 +22,9 @@ use quorus_node_state::{replica::RecordAnswer, system::SystemStore};
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError};
 use ractor::ActorRef;
-use tokio::{
-    sync::{Semaphore, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 
-use super::{Decided, Refusal, Request, mailbox::Mailbox};
+use super::{Decided, Refusal, Request, WakePermits, mailbox::Mailbox};
 
 /// The number of definitions of which a leadership remembers that its shard has them.
 const DEFINITIONS_MAX: usize = 64;
@@ -51,8 +48,8 @@ pub struct LedShard {
     pub term: u64,
     /// The Raft group of the shard.
     pub group: Group,
-    /// Bounds the runs of the group that are woken at a time because a waiting task has to fail.
-    pub(crate) task_failures: Arc<Semaphore>,
+    /// Bounds the runs of the group that are woken at a time.
+    pub(crate) permits: WakePermits,
     system: SystemStore,
     inner: Arc<LedInner>,
 }
@@ -67,16 +64,9 @@ struct LedInner {
 
 impl LedShard {
     /// Creates a leadership. The caller has already applied the record that opens its epoch.
-    pub fn new(
-        shard: u32,
-        term: u64,
-        group: Group,
-        task_failures: Arc<Semaphore>,
-        system: SystemStore,
-        supervisor: ActorRef<ShardMessage>,
-    ) -> Self {
+    pub fn new(shard: u32, term: u64, group: Group, permits: WakePermits, system: SystemStore, supervisor: ActorRef<ShardMessage>) -> Self {
         let inner = LedInner { supervisor, ended: AtomicBool::new(false), mailboxes: Mutex::default(), definitions: Mutex::default() };
-        Self { shard, term, group, task_failures, system, inner: Arc::new(inner) }
+        Self { shard, term, group, permits, system, inner: Arc::new(inner) }
     }
 
     /// True if the shard, whose state is `store`, has a definition. Each start asks this.

@@ -69,6 +69,12 @@ impl<'a> Overlay<'a> {
         }
     }
 
+    /// True if it is known without a read that a range has no key.
+    pub(crate) fn is_known_empty(&self, range: &(Bytes, Bytes)) -> bool {
+        self.gaps.as_ref().is_some_and(|gaps| gaps.end(&range.0) >= range.1)
+            && self.changed.range::<Bytes, _>(&range.0..&range.1).all(|(_, value)| value.is_none())
+    }
+
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) {
         self.changed.insert(key, Some(value));
     }

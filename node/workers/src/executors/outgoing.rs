@@ -32,8 +32,11 @@ use super::{Outside, attempt::Fault, redirect};
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 /// How many redirects one call follows.
 const REDIRECTS_MAX: usize = 5;
-/// How many idle connections are kept open for each host.
-const IDLE_MAX: usize = 16;
+/// How many idle connections are kept open for each host. Calls end and begin in waves, and each call beyond this number would
+/// need a new connection.
+const IDLE_MAX: usize = 512;
+/// For how long an idle connection is kept open.
+const IDLE_FOR: Duration = Duration::from_secs(30);
 /// By how many bytes a compressed body may be longer than its content.
 const PACKING_MAX: usize = 1024;
 
@@ -186,6 +189,7 @@ impl GuardedClient {
             .default_headers(HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("gzip"))]))
             .connect_timeout(CONNECT_WITHIN)
             .pool_max_idle_per_host(IDLE_MAX)
+            .pool_idle_timeout(IDLE_FOR)
             .build()
             .map_err(|error| Arc::from(with_causes(&error)));
         Self { allowed_addresses, client }

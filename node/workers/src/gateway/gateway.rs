@@ -19,7 +19,6 @@ use quorus_raft::Peers;
 use quorus_rules::Backoff;
 use quorus_tasks::{Tasks, Vital};
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
@@ -33,7 +32,7 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// A node that has lost its last shard has this long to return credits. After that, it counts as hanging.
 const RETURNS_WITHIN: Duration = Duration::from_millis(200);
-/// Pause between two signs of life to a worker that has asked for them.
+/// Pause between two signs of life to a worker that has asked for them. A task is one, too.
 pub const ALIVE_EVERY: Duration = Duration::from_millis(400);
 
 /// Why the built-in worker of a node takes no tasks. Broken links are no reason: a leader that can't reach it sends it none.
@@ -92,17 +91,13 @@ impl Gateway {
         let reporter = self.clone();
         tasks.vital(Vital::GatewayTick, stop, async move {
             let mut gauges = SlotGauges::default();
-            let mut alive_at = Instant::now();
             loop {
                 tokio::time::sleep(LOOK_EVERY).await;
                 let mut registry = reporter.registry.lock();
                 registry.report_again();
                 registry.meet_demand();
                 gauges.update(registry.slots());
-                if alive_at.elapsed() >= ALIVE_EVERY - LOOK_EVERY / 2 {
-                    alive_at = Instant::now();
-                    registry.show_alive();
-                }
+                registry.show_alive(ALIVE_EVERY - LOOK_EVERY / 2);
             }
         });
     }

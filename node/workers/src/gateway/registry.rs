@@ -99,6 +99,7 @@ impl WorkerRegistry {
             capacity: register.capacity,
             drained: self.drained.contains(&register.name),
             since: Instant::now(),
+            alive_at: Instant::now(),
             region: register.labels.get(quorus_proto::REGION_LABEL).unwrap_or(&self.region).clone(),
             register,
             held: BTreeMap::new(),
@@ -324,6 +325,7 @@ impl WorkerRegistry {
         }
         session.claims.remove(&task.lease);
         session.hold(task.lease.clone(), Held::Executing { by: Some(node), slots });
+        session.alive_at = Instant::now();
         for message in task::messages(task, session.register.max_message_bytes) {
             send(&session.worker, message);
         }
@@ -442,9 +444,11 @@ impl WorkerRegistry {
         }
     }
 
-    /// Sends a sign of life to the workers that have asked for it.
-    pub fn show_alive(&self) {
-        for session in self.sessions.values().filter(|session| session.register.watches_node) {
+    /// Sends a sign of life to the workers that have asked for it, and have got neither one nor a task for this time.
+    pub fn show_alive(&mut self, after: Duration) {
+        let now = Instant::now();
+        for session in self.sessions.values_mut().filter(|session| session.register.watches_node && now >= session.alive_at + after) {
+            session.alive_at = now;
             send(&session.worker, work_response::Message::Alive(v1::NodeAlive {}));
         }
     }

@@ -176,6 +176,8 @@ impl DeliveryContext {
         // frequent case.
         match self.clients.system.slot_status(entry.uid, claim(head))? {
             Some(SlotStatus::Waiting) if slot.on_conflict != OnConflict::Replace => return Ok(DeliveryStatus::Waits),
+            // Only the run itself ends its claim, so a replica that lags behind is right, too.
+            Some(SlotStatus::Held) => return self.record(entry, Command::SlotGranted).await,
             // A run that is still parked although nothing holds it back has to ask again. Its request
             // lets the other parked runs of the workflow continue, too.
             Some(SlotStatus::Parked) if self.stays_parked(&runs)? => return Ok(self.wait_for_release(runs)),

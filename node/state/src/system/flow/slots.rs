@@ -278,12 +278,17 @@ fn fill(overlay: &mut Overlay<'_>, key: &SlotKey, time: Timestamp, granted: &mut
 /// Deletes some claims to concurrency keys that ended long ago.
 fn forget(overlay: &mut Overlay<'_>, now: Timestamp) -> Result<(), StoreError> {
     let until = Timestamp(now.0.saturating_sub(i64::try_from(REMEMBERED_FOR.0).unwrap_or(i64::MAX)));
-    let range = (
-        KeyWriter::new(SYSTEM_GROUP, Family::SlotEnded, 0).finish(),
-        KeyWriter::new(SYSTEM_GROUP, Family::SlotEnded, 8).time(until).finish(),
-    );
+    let all = KeyWriter::new(SYSTEM_GROUP, Family::SlotEnded, 0).range();
+    let young = KeyWriter::new(SYSTEM_GROUP, Family::SlotEnded, 8).time(until).finish();
+    if overlay.is_known_empty(&(all.0.clone(), young.clone())) {
+        return Ok(());
+    }
     let mut old = Vec::new();
-    overlay.visit(&range, |key, _| {
+    // The scan goes on to the first young claim, so that the next commands know that there is none before it.
+    overlay.visit(&all, |key, _| {
+        if key >= young.as_ref() {
+            return Ok(ControlFlow::Break(()));
+        }
         let mut reader = KeyReader::new(key)?;
         reader.time()?;
         old.push((Bytes::copy_from_slice(key), reader.uid()?));

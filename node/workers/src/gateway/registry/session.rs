@@ -23,6 +23,8 @@ pub(super) struct Session {
     pub(super) drained: bool,
     /// When the worker's stream began.
     pub(super) since: Instant,
+    /// When the worker was last sent a task or a sign of life.
+    pub(super) alive_at: Instant,
     pub(super) held: BTreeMap<Bytes, Held>,
     /// The leases in `held` that no leader has confirmed.
     pub(super) claims: Claims,

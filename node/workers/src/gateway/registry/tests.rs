@@ -60,6 +60,21 @@ impl World {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_task_takes_the_place_of_a_sign_of_life() {
+    let (mut world, second) = (World::new(1), Duration::from_secs(1));
+    world.registry.sessions.values_mut().for_each(|session| session.register.watches_node = true);
+    for gets_task in [false, true, false] {
+        tokio::time::advance(second).await;
+        if gets_task {
+            world.push(1);
+        }
+        world.registry.show_alive(second);
+        let messages: Vec<_> = std::iter::from_fn(|| world.worker.try_recv().ok()?.ok()?.message).collect();
+        assert!(matches!(messages[..], [work_response::Message::Alive(_)]) != gets_task && messages.len() == 1, "{messages:?}");
+    }
+}
+
 #[test]
 fn the_only_room_goes_where_tasks_wait() {
     let mut world = World::new(1);
