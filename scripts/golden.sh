@@ -246,8 +246,17 @@ fi
 if ((format >= 6)); then
     echo "golden: uses what format 6 has brought" >&2
     quietly apply -f since-6.yaml --yes
+    start fragile fragile
+    for number in {1..10}; do
+        start learns "learns-$number"
+        until_run "learns-$number" succeeded
+    done
+    is_at_risk() { quorus runs why fragile | grep 'will probably fail'; }
+    until_true "run fragile is at risk" is_at_risk
     start unknown unknown
     until_run unknown failed
+    start learns learns-11
+    until_run learns-11 succeeded
     start amended amended
     until_step amended page awaiting
     quietly runs skip amended check --reason "done by hand"

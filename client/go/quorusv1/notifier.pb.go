@@ -95,6 +95,8 @@ const (
 	NotifierEvent_NOTIFIER_EVENT_APPROVAL_WAITS NotifierEvent = 5
 	// The error budget of an objective is spent. Over when the budget has recovered.
 	NotifierEvent_NOTIFIER_EVENT_SLO_BURNS NotifierEvent = 6
+	// A run will probably fail: its expected end is after its timeout, or a step that is still to come has no worker or an open breaker. Over when that no longer holds. Since format 6.
+	NotifierEvent_NOTIFIER_EVENT_AT_RISK NotifierEvent = 7
 )
 
 // Enum value maps for NotifierEvent.
@@ -107,6 +109,7 @@ var (
 		4: "NOTIFIER_EVENT_NEEDS_ATTENTION",
 		5: "NOTIFIER_EVENT_APPROVAL_WAITS",
 		6: "NOTIFIER_EVENT_SLO_BURNS",
+		7: "NOTIFIER_EVENT_AT_RISK",
 	}
 	NotifierEvent_value = map[string]int32{
 		"NOTIFIER_EVENT_UNSPECIFIED":     0,
@@ -116,6 +119,7 @@ var (
 		"NOTIFIER_EVENT_NEEDS_ATTENTION": 4,
 		"NOTIFIER_EVENT_APPROVAL_WAITS":  5,
 		"NOTIFIER_EVENT_SLO_BURNS":       6,
+		"NOTIFIER_EVENT_AT_RISK":         7,
 	}
 )
 
@@ -1191,7 +1195,7 @@ const file_quorus_v1_notifier_proto_rawDesc = "" +
 	"\x10NotifierGrouping\x12!\n" +
 	"\x1dNOTIFIER_GROUPING_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15NOTIFIER_GROUPING_RUN\x10\x01\x12\x1e\n" +
-	"\x1aNOTIFIER_GROUPING_WORKFLOW\x10\x02*\xe4\x01\n" +
+	"\x1aNOTIFIER_GROUPING_WORKFLOW\x10\x02*\x80\x02\n" +
 	"\rNotifierEvent\x12\x1e\n" +
 	"\x1aNOTIFIER_EVENT_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15NOTIFIER_EVENT_FAILED\x10\x01\x12\x17\n" +
@@ -1199,7 +1203,8 @@ const file_quorus_v1_notifier_proto_rawDesc = "" +
 	"\x16NOTIFIER_EVENT_MISSING\x10\x03\x12\"\n" +
 	"\x1eNOTIFIER_EVENT_NEEDS_ATTENTION\x10\x04\x12!\n" +
 	"\x1dNOTIFIER_EVENT_APPROVAL_WAITS\x10\x05\x12\x1c\n" +
-	"\x18NOTIFIER_EVENT_SLO_BURNS\x10\x062\xe1\x02\n" +
+	"\x18NOTIFIER_EVENT_SLO_BURNS\x10\x06\x12\x1a\n" +
+	"\x16NOTIFIER_EVENT_AT_RISK\x10\a2\xe1\x02\n" +
 	"\x0fNotifierService\x12R\n" +
 	"\rApplyNotifier\x12\x1f.quorus.v1.ApplyNotifierRequest\x1a .quorus.v1.ApplyNotifierResponse\x12U\n" +
 	"\x0eDeleteNotifier\x12 .quorus.v1.DeleteNotifierRequest\x1a!.quorus.v1.DeleteNotifierResponse\x12R\n" +

@@ -1385,7 +1385,7 @@ type WorkerRegistered struct {
 	HeartbeatIntervalMs uint64 `protobuf:"varint,3,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs,proto3" json:"heartbeat_interval_ms,omitempty"`
 	// True if the node takes `batch`es.
 	Batches bool `protobuf:"varint,4,opt,name=batches,proto3" json:"batches,omitempty"`
-	// How often the node sends `alive`; 0 if it never does. If nothing comes for three times as long, open a stream to another node.
+	// How often the node sends `alive` while it sends no tasks; 0 if it never does. If nothing comes for three times as long, open a stream to another node.
 	AliveIntervalMs uint64 `protobuf:"varint,5,opt,name=alive_interval_ms,json=aliveIntervalMs,proto3" json:"alive_interval_ms,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

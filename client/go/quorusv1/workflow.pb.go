@@ -1586,6 +1586,9 @@ type Step struct {
 	// The longest time that one attempt may take. Only for `task`, `http`, `gate` and `emit`. Default: 1 hour for `task`, 30 seconds for `http` and `emit`, the step's `timeout`
 	// for `gate`.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,7,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	// A factor from 1 to 1,000 that shortens `attempt_timeout` to this many times the step's usual duration, but not below 5 seconds. Each further attempt gets twice as long.
+	// Only for `task`, `http` and `emit`, and not in loops. Since format 6.
+	AttemptTimeoutTimesUsual *float64 `protobuf:"fixed64,19,opt,name=attempt_timeout_times_usual,json=attemptTimeoutTimesUsual,proto3,oneof" json:"attempt_timeout_times_usual,omitempty"`
 	// The longest time that the step may wait for a worker. Only for `task`, `http`, `gate` and `emit`. Default: 24 hours.
 	ScheduleTimeout *durationpb.Duration `protobuf:"bytes,8,opt,name=schedule_timeout,json=scheduleTimeout,proto3" json:"schedule_timeout,omitempty"`
 	// The longest time between two signs of progress from the worker's function. Only for `task`. Default: no limit.
@@ -1717,6 +1720,13 @@ func (x *Step) GetAttemptTimeout() *durationpb.Duration {
 		return x.AttemptTimeout
 	}
 	return nil
+}
+
+func (x *Step) GetAttemptTimeoutTimesUsual() float64 {
+	if x != nil && x.AttemptTimeoutTimesUsual != nil {
+		return *x.AttemptTimeoutTimesUsual
+	}
+	return 0
 }
 
 func (x *Step) GetScheduleTimeout() *durationpb.Duration {
@@ -6218,7 +6228,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\bTemplate\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\tR\x04json\"\x1f\n" +
 	"\tJsonValue\x12\x12\n" +
-	"\x04json\x18\x01 \x01(\tR\x04json\"\xcd\r\n" +
+	"\x04json\x18\x01 \x01(\tR\x04json\"\xb1\x0e\n" +
 	"\x04Step\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x05needs\x18\x02 \x03(\v2\x0f.quorus.v1.NeedR\x05needs\x12\x0e\n" +
@@ -6227,7 +6237,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x05retry\x18\x05 \x01(\v2\x16.quorus.v1.RetryPolicyR\x05retry\x123\n" +
 	"\atimeout\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12-\n" +
 	"\x12timeout_expression\x18\x12 \x01(\tR\x11timeoutExpression\x12B\n" +
-	"\x0fattempt_timeout\x18\a \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12D\n" +
+	"\x0fattempt_timeout\x18\a \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12B\n" +
+	"\x1battempt_timeout_times_usual\x18\x13 \x01(\x01H\x01R\x18attemptTimeoutTimesUsual\x88\x01\x01\x12D\n" +
 	"\x10schedule_timeout\x18\b \x01(\v2\x19.google.protobuf.DurationR\x0fscheduleTimeout\x12F\n" +
 	"\x11heartbeat_timeout\x18\t \x01(\v2\x19.google.protobuf.DurationR\x10heartbeatTimeout\x12 \n" +
 	"\vdescription\x18\n" +
@@ -6263,7 +6274,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x13FromParametersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
-	"\x04kind\"R\n" +
+	"\x04kindB\x1e\n" +
+	"\x1c_attempt_timeout_times_usual\"R\n" +
 	"\aUseStep\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bdefaults\x18\x02 \x01(\v2\x17.quorus.v1.StepDefaultsR\bdefaults\"E\n" +

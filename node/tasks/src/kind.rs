@@ -86,6 +86,8 @@ pub enum Restartable {
     RaftObserver,
     /// The record of the lost nodes after a recovery.
     RecoveryRecord,
+    /// Alarms for runs that will probably fail.
+    Risks,
     /// The starts of scheduled runs.
     Schedules,
     /// The search for damaged data, and `quorus cluster erase`.

@@ -56,3 +56,31 @@ api_version: quorus/v1
 kind: Limit
 metadata: {name: adaptive}
 spec: {task_type: unused, namespaces: [default], concurrency: 20, min_concurrency: 2}
+---
+# Its last run records a learned timeout.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: learns}
+spec:
+  steps:
+    - {id: work, task: {type: exec}, with: {command: "true"}, attempt_timeout_times_usual: 1000}
+  output: learned
+---
+# Its first attempt opens the breaker, so the run is at risk.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: fragile}
+spec:
+  steps:
+    - {id: call, task: {type: exec}, with: {command: 'test -n "$LATER"'}, limits: [fragile]}
+  output: called
+---
+api_version: quorus/v1
+kind: Limit
+metadata: {name: fragile}
+spec: {namespaces: [default], breaker: {failures: 1, open_for: 1h}}
+---
+api_version: quorus/v1
+kind: Notifier
+metadata: {name: foresees}
+spec: {on: [at_risk], match: "run.workflow == 'fragile'", to: [{http: {url: "http://127.0.0.1:9/"}}]}

@@ -88,6 +88,7 @@ const ROWS: &[(Feature, New)] = &[
     (Feature::Watches, watches::new),
     (Feature::SingleTries, single_tries::new),
     (Feature::Regions, routes::new),
+    (Feature::Stops, tasks::usual::new),
 ];
 
 /// The future of a driver: `Box::pin(async move { … })`.

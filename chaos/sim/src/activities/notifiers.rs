@@ -1,4 +1,4 @@
-//! Runs that fail, are late, need attention or wait for an approval. A notifier reports them to two unreliable receivers.
+//! Runs that fail, are late, are at risk, need attention or wait for an approval. A notifier reports them to two unreliable receivers.
 //!
 //! The driver acts like a person on call: it cancels a run when the messages about it have arrived.
 
@@ -21,8 +21,10 @@ use crate::{
 const FAILS: &str = "notifiers-fails";
 const HELD: &str = "notifiers-held";
 const WAITS: &str = "notifiers-waits";
+const AT_RISK: &str = "notifiers-at-risk";
 /// Each workflow with the events of its runs.
-const WORKFLOWS: [(&str, &[&str]); 3] = [(FAILS, &["failed"]), (HELD, &["needs_attention"]), (WAITS, &["approval_waits", "late"])];
+const WORKFLOWS: [(&str, &[&str]); 4] =
+    [(FAILS, &["failed"]), (HELD, &["needs_attention"]), (WAITS, &["approval_waits", "late"]), (AT_RISK, &["at_risk"])];
 const RECEIVERS: [&str; 2] = ["/shaky/pager", "/shaky/chat"];
 
 struct Notifiers;
@@ -34,13 +36,17 @@ pub(super) fn new(_: &Scene, _: &Story) -> Arc<dyn Activity> {
 impl Activity for Notifiers {
     fn definitions(&self) -> Vec<String> {
         let to = RECEIVERS.map(|path| format!("{{http: {{url: '{URL}{path}'}}}}")).join(", ");
-        let events = "on: [failed, late, needs_attention, approval_waits], match: \"run.workflow.startsWith('notifiers-')\"";
+        let events = "on: [failed, late, needs_attention, approval_waits, at_risk], match: \"run.workflow.startsWith('notifiers-')\"";
         let fails = "steps: [{id: give_up, fail: {type: Planned, message: planned}}]";
         vec![
             document("Notifier", "on-call", &format!("{events}, to: [{to}]")),
             workflow(FAILS, fails),
             workflow(HELD, &format!("on_failure: hold, {fails}")),
             workflow(WAITS, "expect: {within: 2s}, steps: [{id: ask, approval: {approvers: [managers]}}]"),
+            workflow(
+                AT_RISK,
+                "steps: [{id: hold, signal: {name: never}}, {id: unserved, needs: [hold], task: {type: work, queue: nobody}}]",
+            ),
         ]
     }
 
@@ -49,13 +55,14 @@ impl Activity for Notifiers {
             shape(FAILS, vec![step("give_up", "fail", &[])], "RUN_STATUS_FAILED"),
             shape(HELD, vec![step("give_up", "fail", &[])], ""),
             shape(WAITS, vec![step("ask", "approval", &[])], ""),
+            shape(AT_RISK, vec![step("hold", "signal", &[]), step("unserved", "task", &["hold"])], ""),
         ]
     }
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
         Box::pin(async move {
             let mut runs = Vec::new();
-            for (number, (name, events)) in WORKFLOWS.into_iter().cycle().skip(caller.dice().index(3)).enumerate() {
+            for (number, (name, events)) in WORKFLOWS.into_iter().cycle().skip(caller.dice().index(WORKFLOWS.len())).enumerate() {
                 runs.push(tokio::task::spawn_local(attend(caller.clone(), name, format!("{name}-{number}"), events)));
                 if !caller.pause(13_000).await {
                     break;

@@ -31,6 +31,9 @@ impl Kind for v1::Notifier {
         if self.spec.as_ref().is_some_and(|spec| spec.group_by != 0) {
             require_format(context, Format::V4, "the field `group_by` can be used").await?;
         }
+        if self.spec.as_ref().is_some_and(|spec| spec.on.contains(&v1::NotifierEvent::AtRisk.into())) {
+            require_format(context, Format::V6, "the event `at_risk` can be used").await?;
+        }
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! Alarms: messages to receivers of notifiers that are not about a run, but about a schedule, a trigger or an objective.
+//! Alarms: messages to receivers of notifiers that no decision about a run causes. They are about a schedule, a trigger, an
+//! objective, or a run that will probably fail.
 
 use std::sync::Arc;
 
@@ -41,11 +42,16 @@ pub(crate) async fn raise(context: &ServiceContext, alarm: &Alarm) -> Result<(),
     if book.notifiers.is_empty() || context.system.format() < Format::V3 {
         return Ok(());
     }
-    for notice in notices(&book, alarm) {
-        let change = ChangeResource { name: notice_entry(&notice), resource: notice.encode_to_vec().into(), principal: None };
-        context.port.propose(&SystemCommand::ChangeResource(change)).await?;
+    for command in commands(&book, alarm) {
+        context.port.propose(&command).await?;
     }
     Ok(())
+}
+
+/// The commands that store the notices of an alarm.
+pub(super) fn commands(book: &ResourceBook, alarm: &Alarm) -> Vec<SystemCommand> {
+    let change = |notice: Notice| ChangeResource { name: notice_entry(&notice), resource: notice.encode_to_vec().into(), principal: None };
+    notices(book, alarm).into_iter().map(change).map(SystemCommand::ChangeResource).collect()
 }
 
 /// Creates a notice for each receiver that an alarm is for.
@@ -55,6 +61,9 @@ fn notices(book: &ResourceBook, alarm: &Alarm) -> Vec<Notice> {
     let mut notices = Vec::new();
     for (name, notifier) in &book.notifiers {
         if !notifier.resource.is_on(event) || !about.iter().any(|run| notifier.resource.is_about(run)) {
+            continue;
+        }
+        if alarm.over && alarm.cause == NoticeCause::AtRisk && notifier.resource.groups_by_workflow() {
             continue;
         }
         for (receiver, _) in (0..).zip(notifier.resource.receivers()) {

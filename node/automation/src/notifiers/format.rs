@@ -103,7 +103,7 @@ fn pagerduty(key: &str, message: &Message) -> Value {
     }
     let severity = match message.event {
         NotifierEvent::Unspecified => "info",
-        NotifierEvent::Late | NotifierEvent::ApprovalWaits => "warning",
+        NotifierEvent::Late | NotifierEvent::ApprovalWaits | NotifierEvent::AtRisk => "warning",
         NotifierEvent::Failed | NotifierEvent::Missing | NotifierEvent::NeedsAttention | NotifierEvent::SloBurns => "error",
     };
     let summary = if message.reason.is_empty() { message.title.clone() } else { format!("{}: {}", message.title, message.reason) };

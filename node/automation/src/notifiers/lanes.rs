@@ -300,14 +300,23 @@ impl Owed {
         let Some(receiver) = notifier.receivers().get(place).cloned() else { return Ok(None) };
         let link = notifier.message.spec.as_ref().map_or("", |spec| spec.link.as_str());
         if let Some(subject) = &self.last.subject {
-            return Ok(Some((receiver, Message::of_subject(&self.last, subject))));
+            let mut message = Message::of_subject(&self.last, subject);
+            if self.last.cause() == NoticeCause::AtRisk {
+                let [namespace, workflow, run] =
+                    ["namespace", "workflow", "run"].map(|fact| subject.facts.get(fact).map_or("", String::as_str));
+                message.link = super::message::link_to(link, namespace, run);
+                if notifier.groups_by_workflow() {
+                    message.group_by_workflow(namespace, workflow);
+                }
+            }
+            return Ok(Some((receiver, message)));
         }
         let (Some(led), Some(Entry::Shard(key))) = (&self.led, self.entries.last()) else { return Ok(None) };
         let store = api.store(led.shard);
         let Some(run) = store.shown_summary(key.uid)? else { return Ok(None) };
         let mut message = Message::of_run(&self.last, &store, &api.plans, &run, link)?;
         if notifier.groups_by_workflow() {
-            message.group_by_workflow(&run.info);
+            message.group_by_workflow(&run.info.namespace, &run.info.workflow);
         }
         Ok(Some((receiver, message)))
     }

@@ -64,15 +64,14 @@ impl Message {
 
     /// Puts a message about a run into the alert of its workflow. That the condition is over for one run must not resolve
     /// this alert, so such a message keeps its own key.
-    pub(crate) fn group_by_workflow(&mut self, info: &RunInfo) {
-        self.group = (!self.over).then(|| key(&format!("quorus/workflow/{}/{}/{}", info.namespace, info.workflow, name_of(self.event))));
+    pub(crate) fn group_by_workflow(&mut self, namespace: &str, workflow: &str) {
+        self.group = (!self.over).then(|| key(&format!("quorus/workflow/{namespace}/{workflow}/{}", name_of(self.event))));
     }
 
     /// Creates the message about a run. `link` is the template in the notifier's definition.
     pub fn of_run(notice: &Notice, store: &ShardStore, plans: &PlanCache, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
         let info = &run.info;
-        let definition = store.definition(digest(info, &run.head))?;
-        let metadata = definition.and_then(|definition| Workflow::decode(definition).ok()?.metadata).unwrap_or_default();
+        let metadata = definition_of(store, digest(info, &run.head))?.metadata.unwrap_or_default();
         let event = event_of(notice.cause());
         // The key contains the approval step, because a run can wait for several approvals at the same time.
         let about = if event == NotifierEvent::ApprovalWaits { format!("/{}", notice.step) } else { String::new() };
@@ -87,8 +86,8 @@ impl Message {
             time: Timestamp(notice.time_ms),
             title,
             reason: cut(&reason, REASON_MAX),
-            facts: facts(notice, info, &metadata, item),
-            link: link.replace("{namespace}", &encoded(&info.namespace)).replace("{run}", &encoded(&info.run_id)),
+            facts: facts(&notice.step, info, &metadata, item),
+            link: link_to(link, &info.namespace, &info.run_id),
         })
     }
 
@@ -156,15 +155,15 @@ fn words(notice: &Notice, run: &RunSummary, item: &str, description: &str) -> (S
             };
             (format!("Step {} of run {name} waits for an approval", named(&notice.step, item)), reason)
         }
-        // Notices with these causes are not about runs.
-        NoticeCause::Unspecified | NoticeCause::Ended | NoticeCause::Missing | NoticeCause::SloBurns => {
+        // Notices with these causes have a subject, or are for triggers.
+        NoticeCause::Unspecified | NoticeCause::Ended | NoticeCause::AtRisk | NoticeCause::Missing | NoticeCause::SloBurns => {
             (format!("Run {name}"), String::new())
         }
     }
 }
 
 /// Facts about a run. Those without a value are left out.
-fn facts(notice: &Notice, info: &RunInfo, metadata: &Metadata, item: String) -> BTreeMap<String, String> {
+pub(super) fn facts(step: &str, info: &RunInfo, metadata: &Metadata, item: String) -> BTreeMap<String, String> {
     let label = |names: &[&str]| names.iter().find_map(|name| info.labels.get(*name)).cloned().unwrap_or_default();
     let or = |text: &str, otherwise: &[&str]| if text.is_empty() { label(otherwise) } else { text.to_owned() };
     let all = [
@@ -172,7 +171,7 @@ fn facts(notice: &Notice, info: &RunInfo, metadata: &Metadata, item: String) -> 
         ("workflow", info.workflow.clone()),
         ("run", info.run_id.clone()),
         ("run_uid", info.uid.to_string()),
-        ("step", notice.step.clone()),
+        ("step", step.to_owned()),
         ("item", item),
         ("owner", or(&metadata.owner, &["owner", "team"])),
         ("runbook", or(&metadata.runbook, &["runbook"])),
@@ -185,6 +184,16 @@ fn facts(notice: &Notice, info: &RunInfo, metadata: &Metadata, item: String) -> 
 /// Builds the details of a message, without those that are empty.
 pub(crate) fn known_facts(all: impl IntoIterator<Item = (&'static str, String)>) -> BTreeMap<String, String> {
     all.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// The definition of a run. Empty if it can't be decoded.
+pub(super) fn definition_of(store: &ShardStore, digest: &[u8; 32]) -> Result<Workflow, StoreError> {
+    Ok(store.definition(digest)?.and_then(|definition| Workflow::decode(definition).ok()).unwrap_or_default())
+}
+
+/// Fills in the `link` of a notifier.
+pub(super) fn link_to(template: &str, namespace: &str, run_id: &str) -> String {
+    template.replace("{namespace}", &encoded(namespace)).replace("{run}", &encoded(run_id))
 }
 
 fn encoded(text: &str) -> String {
@@ -266,7 +275,7 @@ mod tests {
     fn a_grouped_message_has_the_key_of_its_workflow_and_event_and_resolves_nothing() {
         let grouped = |cause, over| {
             let mut message = message(&Notice { over, ..notice(cause, "charge") });
-            message.group_by_workflow(&run().info);
+            message.group_by_workflow(&run().info.namespace, &run().info.workflow);
             message.alert_key().to_owned()
         };
         assert_eq!(grouped(NoticeCause::Failed, false), "quorus/workflow/shop/pay/failed");

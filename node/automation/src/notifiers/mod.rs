@@ -18,6 +18,7 @@
 //! - [`pace`]: spaces out the messages to Slack.
 //! - [`alarm`]: creates notices about schedules and objectives.
 //! - [`objectives`]: raises an alarm when the error budget of an objective is spent.
+//! - [`risks`]: raises an alarm when a run will probably fail.
 //! - [`attention`]: the receiver that needs no notifier, only a setting.
 
 mod alarm;
@@ -27,6 +28,7 @@ mod lanes;
 pub mod message;
 mod objectives;
 mod pace;
+mod risks;
 pub mod sender;
 
 use std::sync::Arc;
@@ -38,11 +40,12 @@ use quorus_node_service::ServiceContext;
 use reqwest::Url;
 use tokio_util::sync::CancellationToken;
 
-/// Starts the tasks that create notices about objectives and send all messages. They run until `stop` is cancelled.
+/// Starts the tasks that create notices about objectives and risks, and send all messages. They run until `stop` is cancelled.
 pub fn start(api: Arc<ServiceContext>, attention_url: Option<Url>, stop: CancellationToken) {
     if let Some(url) = attention_url {
         attention::start(url, api.clone(), stop.clone());
     }
     objectives::start(api.clone(), stop.clone());
+    risks::start(api.clone(), stop.clone());
     lanes::start(api, stop);
 }

@@ -29,6 +29,7 @@ pub(crate) fn task(
     let task = planned.kind.task()?;
     let names = task.secrets.names(state.input.as_ref());
     let lease = name.to_proto();
+    let granted = state.lease.as_ref().and_then(|lease| Some(lease.attempt_deadline?.0.abs_diff(lease.leased_at.0)));
     Some(v1::Task {
         lease: lease.encode_to_vec().into(),
         token: name.attempt.token.0,
@@ -43,7 +44,7 @@ pub(crate) fn task(
         queue: if state.queue.is_empty() { task.queue.clone() } else { state.queue.clone() },
         input: state.input.as_ref().map(to_proto::payload),
         checkpoint: state.checkpoint.as_ref().map(to_proto::payload),
-        attempt_timeout_ms: task.attempt_timeout.0,
+        attempt_timeout_ms: planned.attempt_timeout_times_usual.and(granted).unwrap_or(task.attempt_timeout.0),
         heartbeat_timeout_ms: task.heartbeat_timeout.map_or(0, |timeout| timeout.0),
         traceparent: traces.traceparent(info, &name.attempt.step, name.attempt.attempt),
         tracestate: info.tracestate.clone(),

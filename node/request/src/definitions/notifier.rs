@@ -82,6 +82,7 @@ pub fn event_of(cause: NoticeCause) -> NotifierEvent {
         NoticeCause::ApprovalWaits => NotifierEvent::ApprovalWaits,
         NoticeCause::Missing => NotifierEvent::Missing,
         NoticeCause::SloBurns => NotifierEvent::SloBurns,
+        NoticeCause::AtRisk => NotifierEvent::AtRisk,
     }
 }
 

@@ -15,10 +15,13 @@ use quorus_proto::v1;
 
 /// With fewer measured durations, there is no usual one.
 const SAMPLES_MIN: usize = 10;
-/// The number of steps of a workflow that are measured.
+/// The number of steps of a workflow that are measured, beside those whose timeouts need it.
 const MEASURED_STEPS_MAX: usize = 200;
 /// A run or step is unusually long beyond this many times its p95.
 const UNUSUAL_FACTOR: f64 = 2.0;
+
+/// The shortest time limit that follows a usual duration. A change of the leader can delay an outcome by seconds.
+const ATTEMPT_TIMEOUT_MIN: Millis = Millis(5_000);
 
 /// The usual duration of a run or a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +35,11 @@ pub(super) struct Usual {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StepTime {
     Took(Millis),
+    /// The first attempt succeeded. `attempt` is without the wait for a worker.
+    OneAttempt {
+        took: Millis,
+        attempt: Millis,
+    },
     Skipped,
     /// The run did not have the step, or did not reach its end.
     Unknown,
@@ -50,6 +58,8 @@ struct UsualStep {
     executed: Option<Usual>,
     /// In all runs that had the step. A skipped step counts as zero. This is what to expect before the step begins.
     planned: Option<Usual>,
+    /// Of first attempts that succeeded. Attempts that hang would otherwise raise their own time limit.
+    attempt: Option<Usual>,
 }
 
 impl Usual {
@@ -85,6 +95,14 @@ impl StepTime {
             _ => Self::Unknown,
         }
     }
+
+    /// Like [`Self::new`], for a step that has had this many attempts, which took `executed` from the first lease to the end.
+    pub(super) fn with_attempts(status: StepStatus, took: Option<Millis>, attempts: u32, executed: Option<Millis>) -> Self {
+        match (status, attempts, took.zip(executed)) {
+            (StepStatus::Succeeded, 1, Some((took, attempt))) => Self::OneAttempt { took, attempt },
+            _ => Self::new(status, took),
+        }
+    }
 }
 
 impl UsualDurations {
@@ -92,14 +110,33 @@ impl UsualDurations {
     pub(super) fn new(run: Usual, steps: &[StepId], times: &[Vec<StepTime>]) -> Self {
         let usual = |column: usize, skipped: Option<Millis>| {
             let samples = times.iter().filter_map(|row| match row.get(column)? {
-                StepTime::Took(took) => Some(*took),
+                StepTime::Took(took) | StepTime::OneAttempt { took, .. } => Some(*took),
                 StepTime::Skipped => skipped,
                 StepTime::Unknown => None,
             });
             Usual::of(samples.collect())
         };
-        let of_step = |column: usize| UsualStep { executed: usual(column, None), planned: usual(column, Some(Millis(0))) };
+        let attempt = |time: &StepTime| if let StepTime::OneAttempt { attempt, .. } = time { Some(*attempt) } else { None };
+        let of_step = |column: usize| UsualStep {
+            executed: usual(column, None),
+            planned: usual(column, Some(Millis(0))),
+            attempt: Usual::of(times.iter().filter_map(|row| attempt(row.get(column)?)).collect()),
+        };
         Self { run, steps: steps.iter().enumerate().map(|(column, id)| (id.clone(), of_step(column))).collect() }
+    }
+
+    /// The time limits of the first attempts of steps with `attempt_timeout_times_usual`.
+    pub(super) fn attempt_timeouts(&self, plan: &Plan) -> BTreeMap<String, Millis> {
+        let of_step = |step: &PlannedStep| {
+            let (times, usual) = (step.attempt_timeout_times_usual?, self.steps.get(&step.id)?.attempt?);
+            Some((step.id.to_string(), times_usual(usual.p95, times).max(ATTEMPT_TIMEOUT_MIN)))
+        };
+        plan.steps.iter().filter_map(of_step).collect()
+    }
+
+    /// See [`super::earliest_end`].
+    pub(super) fn earliest_end(&self, plan: &Plan, run: &LoadedRun, now: Timestamp) -> Timestamp {
+        now.plus(Millis(forecast::least_time_left(self, plan, run, now).median))
     }
 
     /// Compares a run, as it is at `now`, with the usual durations.
@@ -145,7 +182,8 @@ pub(super) fn measured_steps(plan: &Plan) -> Vec<StepId> {
         around.any(|index| !matches!(plan.steps[index].kind, PlannedKind::Group(_)))
     };
     let measured = plan.steps.iter().filter(|step| matches!(step.role, Role::Body | Role::Finally) && !is_in_loop(step));
-    measured.take(MEASURED_STEPS_MAX).map(|step| step.id.clone()).collect()
+    let is_measured = |(place, step): &(usize, &PlannedStep)| *place < MEASURED_STEPS_MAX || step.attempt_timeout_times_usual.is_some();
+    measured.enumerate().filter(is_measured).map(|(_, step)| step.id.clone()).collect()
 }
 
 /// The time from one instant to another; zero if a clock was set back in between.

@@ -87,7 +87,10 @@ impl<'a> EarlierRuns<'a> {
         let mut times = Vec::with_capacity(steps.len());
         for id in steps {
             let state = store.step(uid, id).map_err(|error| errors::internal(&error))?;
-            times.push(state.map_or(StepTime::Unknown, |state| StepTime::new(state.status, between(state.ready_at, state.ended_at))));
+            times.push(state.map_or(StepTime::Unknown, |state| {
+                let until_end = |from| between(from, state.ended_at);
+                StepTime::with_attempts(state.status, until_end(state.ready_at), state.attempt, until_end(state.started_at))
+            }));
         }
         Ok(times)
     }
@@ -144,5 +147,6 @@ fn time_of(step: &v1::StepState) -> StepTime {
         v1::StepStatus::Skipped => StepStatus::Skipped,
         _ => return StepTime::Unknown,
     };
-    StepTime::new(status, between(step.ready_at.as_ref().map(from_proto::time), step.ended_at.as_ref().map(from_proto::time)))
+    let [ready, started, ended] = [&step.ready_at, &step.started_at, &step.ended_at].map(|time| time.as_ref().map(from_proto::time));
+    StepTime::with_attempts(status, between(ready, ended), step.attempt, between(started, ended))
 }

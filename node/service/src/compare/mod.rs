@@ -13,10 +13,10 @@ mod cache;
 mod earlier;
 mod precedents;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorus_engine::{FailureKey, Millis, Plan, times_usual};
+use quorus_engine::{FailureKey, Millis, Plan, Timestamp, times_usual};
 use quorus_node_request::wire::{errors, to_proto};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
@@ -38,19 +38,68 @@ const COMPARE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The usual durations that this node has computed recently.
 #[derive(Default)]
 pub struct Baselines {
-    /// By namespace and workflow. Starts need only these.
+    /// By namespace and workflow. `expect` needs only these.
     of_runs: Cache<(String, String), Usual>,
     /// By namespace, workflow and digest, because the definition says which steps there are.
     with_steps: Cache<(String, String, [u8; 32]), Arc<UsualDurations>>,
 }
 
-/// How long a new run may take by the `times_usual` of its workflow. `None` if the workflow has no such expectation, or if
-/// its usual duration is not known in time.
-pub(crate) async fn allowed_duration(context: &ServiceContext, (namespace, workflow): (&str, &str), plan: &Plan) -> Option<Millis> {
-    let times = plan.expect.as_ref()?.times_usual()?;
+/// What a new run records of the usual durations. It lacks what is not known in time.
+#[derive(Default)]
+pub(crate) struct Learned {
+    /// How long the run may take by the `times_usual` of its workflow.
+    pub(crate) allowed: Option<Millis>,
+    /// See [`quorus_engine::RunInfo::learned_timeouts`].
+    pub(crate) timeouts: BTreeMap<String, Millis>,
+}
+
+/// Reads earlier runs only if the plan asks for their durations. `digest` is that of its definition.
+pub(crate) async fn learned(context: &ServiceContext, (namespace, workflow): (&str, &str), digest: [u8; 32], plan: &Plan) -> Learned {
+    let times = plan.expect.as_ref().and_then(quorus_engine::Expect::times_usual);
+    let has_timeouts = plan.steps.iter().any(|step| step.attempt_timeout_times_usual.is_some());
+    if times.is_none() && !has_timeouts {
+        return Learned::default();
+    }
     // Boxed, so that the futures of other starts stay small.
-    let usual = usual_of_runs(context, namespace, workflow).boxed().await?;
-    Some(times_usual(usual.p95, times))
+    let allowed = async move { Some((times?, usual_of_runs(context, namespace, workflow).await?)) }.boxed();
+    let timeouts = async move {
+        has_timeouts.then_some(())?;
+        let usual = usual_with_steps(context, (namespace, workflow), digest, plan, START_WAIT_MAX).await;
+        usual.inspect_err(|error| tracing::debug!(namespace, workflow, %error, "a run starts without its usual durations")).ok()?
+    };
+    let (allowed, usual) = futures::future::join(allowed, timeouts.boxed()).await;
+    let timeouts = usual.map(|usual| usual.attempt_timeouts(plan)).unwrap_or_default();
+    Learned { allowed: allowed.map(|(times, usual)| times_usual(usual.p95, times)), timeouts }
+}
+
+/// When an open run ends if each step takes its median, and if what has no usual duration ends at once. `None` without a baseline.
+///
+/// # Errors
+/// Says why the earlier runs can't be read.
+pub async fn earliest_end(context: &ServiceContext, plan: &Plan, run: &LoadedRun) -> Result<Option<Timestamp>, String> {
+    if run.info.redrives().is_some() {
+        return Ok(None);
+    }
+    let usual = usual_with_steps(context, (&run.info.namespace, &run.info.workflow), *run.digest(), plan, COMPARE_WAIT_MAX).boxed().await?;
+    Ok(usual.map(|usual| usual.earliest_end(plan, run, context.clock.now())))
+}
+
+async fn usual_with_steps(
+    context: &ServiceContext,
+    (namespace, workflow): (&str, &str),
+    digest: [u8; 32],
+    plan: &Plan,
+    patience: Duration,
+) -> Result<Option<Arc<UsualDurations>>, String> {
+    let compute = async {
+        let earlier = EarlierRuns::new(context, namespace, workflow);
+        let runs = earlier.successful().await?;
+        let Some(usual) = Usual::of_runs(&runs) else { return Ok(None) };
+        let steps = baseline::measured_steps(plan);
+        let times = earlier.step_times(&runs, &steps).await?;
+        Ok::<_, Status>(Some(Arc::new(UsualDurations::new(usual, &steps, &times))))
+    };
+    context.baselines.with_steps.get((namespace.to_owned(), workflow.to_owned(), digest), patience, compute).await
 }
 
 async fn usual_of_runs(context: &ServiceContext, namespace: &str, workflow: &str) -> Option<Usual> {
@@ -68,8 +117,7 @@ pub async fn compare_run(context: &ServiceContext, shard: GroupId, plan: &Plan, 
         return v1::ExplainRunResponse::default();
     }
     let earlier = EarlierRuns::new(context, &run.info.namespace, &run.info.workflow);
-    let (baseline, precedents) =
-        futures::future::join(baseline_of(context, &earlier, plan, run), precedents_of(context, &earlier, shard, run)).await;
+    let (baseline, precedents) = futures::future::join(baseline_of(context, plan, run), precedents_of(context, &earlier, shard, run)).await;
     v1::ExplainRunResponse {
         not_compared: baseline.as_ref().err().or(precedents.as_ref().err()).cloned().unwrap_or_default(),
         baseline: baseline.ok().flatten(),
@@ -78,26 +126,13 @@ pub async fn compare_run(context: &ServiceContext, shard: GroupId, plan: &Plan, 
     }
 }
 
-async fn baseline_of(
-    context: &ServiceContext,
-    earlier: &EarlierRuns<'_>,
-    plan: &Plan,
-    run: &LoadedRun,
-) -> Result<Option<v1::Baseline>, String> {
+async fn baseline_of(context: &ServiceContext, plan: &Plan, run: &LoadedRun) -> Result<Option<v1::Baseline>, String> {
     // Such a run executes only one item of its workflow.
     if run.info.redrives().is_some() {
         return Ok(None);
     }
     let now = context.clock.now();
-    let compute = async {
-        let runs = earlier.successful().await?;
-        let Some(usual) = Usual::of_runs(&runs) else { return Ok(None) };
-        let steps = baseline::measured_steps(plan);
-        let times = earlier.step_times(&runs, &steps).await?;
-        Ok::<_, Status>(Some(Arc::new(UsualDurations::new(usual, &steps, &times))))
-    };
-    let key = (run.info.namespace.clone(), run.info.workflow.clone(), *run.digest());
-    let usual = context.baselines.with_steps.get(key, COMPARE_WAIT_MAX, compute).await?;
+    let usual = usual_with_steps(context, (&run.info.namespace, &run.info.workflow), *run.digest(), plan, COMPARE_WAIT_MAX).await?;
     Ok(usual.map(|usual| usual.compare(plan, run, now)))
 }
 

@@ -318,7 +318,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         }
         Err(status) => return Err(status),
     };
-    let allowed = crate::compare::allowed_duration(context, (&child.namespace, &child.workflow), &plan).await;
+    let learned = crate::compare::learned(context, (&child.namespace, &child.workflow), version.digest, &plan).await;
     let now = context.clock.now();
     let parent = child.parent.clone().unwrap_or_default();
     let parent_uid = uid_of_text(&parent.run_uid)?;
@@ -358,7 +358,8 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         restores: child.restores,
         timers_have_namespace: format >= Format::V6,
         pinned: pinned(context, &plan)?,
-        expected_by: context.expected_by(&plan, now, None, allowed),
+        expected_by: context.expected_by(&plan, now, None, learned.allowed),
+        learned_timeouts: learned.timeouts,
     };
     let (on_conflict, on_reuse) = (OnConflict::Reject, OnReuse::Allow);
     Ok(Ok(StartAsk { info, definition: version.workflow, on_conflict, on_reuse, ended: Vec::new(), started: None }))

@@ -135,7 +135,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         Ok(found) => found,
         Err(refusal) => return started_before(context, led, start, refusal).await,
     };
-    let allowed = crate::compare::allowed_duration(context, named, &plan).await;
+    let learned = crate::compare::learned(context, named, version.digest, &plan).await;
     let permit = context
         .admission
         .start()
@@ -178,7 +178,8 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         restores: context.system.restores(),
         timers_have_namespace: context.system.format() >= Format::V6,
         pinned: pinned(context, &plan)?,
-        expected_by: context.expected_by(&plan, now, start.expected_by, allowed),
+        expected_by: context.expected_by(&plan, now, start.expected_by, learned.allowed),
+        learned_timeouts: learned.timeouts,
     };
     let policies = start.on_conflict.zip(start.on_reuse);
     let (on_conflict, on_reuse) = policies.ok_or_else(|| errors::invalid_field("on_conflict", "is not known"))?;

@@ -6,7 +6,7 @@ use crate::{ExpectDefinition, Millis, Timestamp, Zone};
 
 const DAY: i64 = 24 * 60 * 60;
 /// The largest `times_usual`.
-const TIMES_USUAL_MAX: f64 = 1_000.0;
+pub(crate) const TIMES_USUAL_MAX: f64 = 1_000.0;
 /// The least that a duration must exceed the usual one to be unusual. Smaller differences are noise.
 const UNUSUAL_EXCESS_MIN: Millis = Millis(1_000);
 

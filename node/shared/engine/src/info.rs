@@ -56,6 +56,9 @@ pub struct RunInfo {
     pub restores: u32,
     /// True if the index entries of the run's timers have its namespace. Since format 6.
     pub timers_have_namespace: bool,
+    /// The time limits of first attempts, for the steps with `attempt_timeout_times_usual` whose usual duration was known at the
+    /// start. Since format 6.
+    pub learned_timeouts: BTreeMap<String, Millis>,
 }
 
 impl RunInfo {

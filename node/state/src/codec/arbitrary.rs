@@ -218,6 +218,7 @@ pub(crate) fn run_info() -> impl Strategy<Value = RunInfo> {
                 key_seed: uid.is_multiple_of(3).then(|| quorus_engine::KeySeed(uid.to_le_bytes())),
                 restores: steps_total / 2,
                 timers_have_namespace: steps_total.is_multiple_of(2),
+                learned_timeouts: version.is_multiple_of(2).then(|| ("step".to_owned(), Millis(version))).into_iter().collect(),
                 input,
                 labels,
                 principal,

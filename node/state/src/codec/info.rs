@@ -56,6 +56,7 @@ pub fn info_from_proto(proto: log::RunInfo) -> Result<RunInfo, CodecError> {
         key_seed: (!proto.key_seed.is_empty()).then(|| key_seed_from_proto(&proto.key_seed)).transpose()?,
         restores: proto.restores,
         timers_have_namespace: proto.timers_have_namespace,
+        learned_timeouts: proto.learned_timeouts_ms.into_iter().map(|(step, ms)| (step, Millis(ms))).collect(),
     })
 }
 
@@ -85,6 +86,7 @@ fn without_input(info: &RunInfo) -> log::RunInfo {
         key_seed: info.key_seed.map(|seed| Bytes::copy_from_slice(&seed.0)).unwrap_or_default(),
         restores: info.restores,
         timers_have_namespace: info.timers_have_namespace,
+        learned_timeouts_ms: info.learned_timeouts.iter().map(|(step, limit)| (step.clone(), limit.0)).collect(),
     }
 }
 

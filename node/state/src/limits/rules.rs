@@ -114,11 +114,22 @@ impl LimitRules {
     /// The limits that a task of a run counts against. A step may name a limit that does not exist,
     /// which has no effect.
     pub fn refs(&self, step: &PlannedStep, task: &PlannedTask, info: &RunInfo, input: Option<&Payload>) -> LimitRefs {
+        self.refs_for_hosts(step, task, info, || hosts(input))
+    }
+
+    /// Like [`Self::refs`], with the hosts that the step calls.
+    pub fn refs_for_hosts(
+        &self,
+        step: &PlannedStep,
+        task: &PlannedTask,
+        info: &RunInfo,
+        hosts: impl FnOnce() -> BTreeSet<String>,
+    ) -> LimitRefs {
         // A step that is refused must not take a permit, or count for a breaker.
         if !self.concern(step, task) || self.refusal(step, &info.namespace).is_some() {
             return LimitRefs::default();
         }
-        let mut names = self.names(step, task, || hosts(input));
+        let mut names = self.names(step, task, hosts);
         names.extend(self.matching(task, info));
         let known: Vec<_> =
             names.into_iter().filter_map(|name| self.limits.get(name)).filter(|(limit, _)| limit.is_for(&info.namespace)).collect();

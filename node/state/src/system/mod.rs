@@ -94,7 +94,7 @@ pub use owner::owner_of;
 pub use policy::{PolicyBook, StoredPolicy, policy_entry, policy_override_entry};
 pub use port::{SystemPort, propose_here};
 pub use replica::SystemReplica;
-pub use resource::{Kept, ResourceBook, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};
+pub use resource::{Kept, ResourceBook, at_risk_entry, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};
 pub use schedule::{FIRINGS_KEPT, ScheduleKey, SchedulePage};
 pub use secret::{SecretBook, SecretRules};
 pub use store::{SystemStore, SystemView};

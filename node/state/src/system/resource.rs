@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Principal, Timestamp};
+use quorus_engine::{Principal, RunUid, Timestamp};
 use quorus_node_request::definitions::{calendar::Calendar, notifier::Notifier};
 use quorus_proto::{
     log::{self, ChangeResource, Notice, ResourceChanged, StoredResource},
@@ -37,6 +37,8 @@ const CALENDAR: &str = "calendar/";
 const OVERRIDE: &str = "override/";
 /// Prefix of the names of objectives whose budgets are spent.
 const SPENT: &str = "spent/";
+/// Prefix of the names of runs that will probably fail.
+const AT_RISK: &str = "at-risk/";
 /// Prefix of the names of notices.
 const NOTICE: &str = "notice/";
 
@@ -52,7 +54,9 @@ pub struct ResourceBook {
     /// Objectives with a raised alarm, because their budget is spent. The definitions are those at the time of the
     /// alarm.
     pub spent: BTreeMap<SloKey, Slo>,
-    /// Notices that are not about a run, by the names of their entries.
+    /// Runs with a raised alarm, because they will probably fail. Since format 6.
+    pub at_risk: BTreeMap<RunUid, log::RunAtRisk>,
+    /// Notices that belong to no decision about a run, by the names of their entries.
     pub notices: BTreeMap<String, Notice>,
     /// The policies, with their overrides.
     pub policies: Arc<PolicyBook>,
@@ -110,6 +114,11 @@ pub fn spent_entry(key: &SloKey) -> String {
     format!("{SPENT}{}/{}", key.namespace, key.name)
 }
 
+/// The name of the entry of a run that will probably fail.
+pub fn at_risk_entry(uid: RunUid) -> String {
+    format!("{AT_RISK}{uid}")
+}
+
 /// True for a change of a calendar or of its override.
 pub(super) fn is_about_calendar(command: &ChangeResource) -> bool {
     command.name.starts_with(CALENDAR) || command.name.starts_with(OVERRIDE)
@@ -154,7 +163,7 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeRe
 }
 
 /// For the audit log: the API method behind a change, the name of the resource, and the reason. `None` for notices and
-/// spent budgets, which the cluster writes itself.
+/// alarms, which the cluster writes itself.
 pub(super) fn audited_call(command: &ChangeResource) -> Option<(&'static str, &str, String)> {
     let (kind, name) = command.name.split_at(command.name.find('/').map_or(0, |end| end + 1));
     let what = match (kind, command.resource.is_empty()) {
@@ -172,7 +181,7 @@ pub(super) fn audited_call(command: &ChangeResource) -> Option<(&'static str, &s
             let made = codec::decode::<log::PolicyOverride>("override", command.resource.clone());
             return Some(("OverridePolicy", name, made.map(|made| made.reason).unwrap_or_default()));
         }
-        (NOTICE | SPENT, _) => return None,
+        (NOTICE | SPENT | AT_RISK, _) => return None,
         (_, false) => "ApplyResource",
         (_, true) => "DeleteResource",
     };
@@ -200,6 +209,9 @@ pub(super) fn read(reader: &(impl Reader + ?Sized), before: &Arc<PolicyBook>) ->
         } else if let Some((namespace, name)) = entry.strip_prefix(SPENT).and_then(|key| key.split_once('/')) {
             let key = SloKey { namespace: namespace.to_owned(), name: name.to_owned() };
             book.spent.insert(key, codec::decode("objective", stored.resource)?);
+        } else if entry.starts_with(AT_RISK) {
+            let risk: log::RunAtRisk = codec::decode("run at risk", stored.resource)?;
+            book.at_risk.insert(codec::uid_from_proto(&risk.run_uid)?, risk);
         } else if entry.starts_with(NOTICE) {
             book.notices.insert(entry, codec::decode("notice", stored.resource)?);
         } else if entry.starts_with(POLICY) || entry.starts_with(POLICY_OVERRIDE) {

@@ -269,3 +269,79 @@ spec:
     let notice = receivers.took("events", "that the run has failed", |event| event["type"] == "quorus.run.failed").await;
     assert_eq!(notice.body["data"]["facts"]["step"], "last", "{}", notice.body);
 }
+
+/// A workflow whose second step has these fields. Its first step waits for a signal.
+fn risky(name: &str, fields: &str) -> String {
+    let steps = format!("[{{id: first, signal: {{name: go}}}}, {{id: later, needs: [first], {fields}}}]");
+    format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec: {{steps: {steps}}}\n")
+}
+
+impl Receivers {
+    /// Waits for the message that a run is at risk, or that this is over. Returns its data.
+    async fn risk(&self, run_id: &str, over: bool) -> Value {
+        let fits =
+            |body: &Value| body["type"] == "quorus.run.at_risk" && body["data"]["facts"]["run"] == run_id && body["data"]["over"] == over;
+        self.took("events", &format!("the risk of {run_id}, over: {over}"), fits).await.body["data"].take()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_is_at_risk_while_a_later_step_has_no_worker_or_an_open_breaker() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_LEASE", "3s")]).await;
+    let client = cluster.client();
+    apply_notifier(&client, &format!("{{on: [at_risk], link: 'https://c/{{run}}', to: [{{http: {{url: '{base}/events'}}}}]}}")).await;
+    let limit =
+        "api_version: quorus/v1\nkind: Limit\nmetadata: {name: api}\nspec: {host: 127.0.0.1, breaker: {failures: 1, open_for: 1h}}\n";
+    let limit = quorus_language::read_resource(limit, "limit.yaml", "Limit").unwrap();
+    client.apply_limit(v1::ApplyLimitRequest { limit: Some(limit), ..Default::default() }).await.unwrap();
+    let call = format!("retry: {{max_attempts: 1}}, http: {{url: '{base}/no/such/path', allow_private: true}}");
+    apply(&client, &risky("unserved", "task: {type: work}")).await;
+    apply(&client, &risky("conditional", "if: 'true', task: {type: work}")).await;
+    apply(&client, &risky("calls", &call)).await;
+    let revision = apply(&client, &risky("opens", &call).replace("signal: {name: go}", "set: 1")).await;
+    for name in ["conditional", "calls", "opens"] {
+        start(&client, name, name, revision).await;
+    }
+    let run = start(&client, "unserved", "unserved", revision).await;
+
+    let broken = receivers.risk("calls", false).await;
+    assert_eq!(
+        (&broken["reason"], &broken["link"]),
+        (&json!("step later needs the limit api, whose breaker is open"), &json!("https://c/calls"))
+    );
+    let begin = receivers.risk("unserved", false).await;
+    assert_eq!(begin["reason"], "step later has no worker for the type work on the queue default");
+    let why = client.explain_run(v1::ExplainRunRequest { run_id: "unserved".into(), ..Default::default() }).await.unwrap();
+    assert!(why.run_reasons.iter().any(|reason| reason.starts_with("will probably fail: step later")), "{why:?}");
+    client.reset_breaker(v1::ResetBreakerRequest { name: "api".into(), ..Default::default() }).await.unwrap();
+    receivers.risk("calls", true).await;
+
+    let leader = cluster.leader_of(run.shard).await;
+    cluster.kill(leader);
+    let _worker = work(&cluster, "w", 1, &Record::default(), |_| async { Ok(quorus_sdk::Output::from(json!(1))) });
+    assert_eq!(receivers.risk("unserved", true).await["key"], begin["key"], "the next leader ends the alarm");
+    assert!(receivers.taken.lock().iter().all(|got| got.body["data"]["facts"]["run"] != "conditional"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_is_at_risk_when_its_remaining_steps_usually_end_after_its_timeout() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let nightly = risky("nightly", "wait: {for: 12s}");
+    let revision = apply(&client, &nightly.replace("signal: {name: go}", "set: 1")).await;
+    let ids: Vec<_> = (0..10).map(|number| format!("good-{number}")).collect();
+    futures::future::join_all(ids.iter().map(|run_id| start(&client, "nightly", run_id, revision))).await;
+    futures::future::join_all(ids.iter().map(|run_id| end(&client, run_id))).await;
+    let in_time = apply(&client, &nightly.replace("spec: {", "spec: {timeout: 1h, ")).await;
+    start(&client, "nightly", "in-time", in_time).await;
+    let too_late = apply(&client, &nightly.replace("spec: {", "spec: {timeout: 11s, ")).await;
+    start(&client, "nightly", "too-late", too_late).await;
+    apply_notifier(&client, &format!("{{on: [at_risk], to: [{{http: {{url: '{base}/events'}}}}]}}")).await;
+    assert_eq!(receivers.risk("too-late", false).await["facts"]["cause"], "timeout");
+    receivers.risk("too-late", true).await;
+    assert!(receivers.taken.lock().iter().all(|got| got.body["data"]["facts"]["run"] == "too-late"));
+}

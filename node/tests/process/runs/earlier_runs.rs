@@ -39,6 +39,37 @@ async fn command(cluster: &Cluster, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_attempt_that_hangs_is_repeated_long_before_its_attempt_timeout() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let revision = apply(&client, &JOB.replace("task: {type: work}", "task: {type: work}, attempt_timeout_times_usual: 1")).await;
+    let limits = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let seen = limits.clone();
+    let _worker = work(&cluster, "w", 8, &Record::default(), move |context: TaskContext| {
+        let (attempt, limit) = (context.task().attempt, context.task().attempt_timeout_ms);
+        seen.lock().push(limit);
+        async move {
+            if limit < 3_600_000 && attempt == 1 {
+                std::future::pending::<()>().await;
+            }
+            Ok(Output::from(json!(1)))
+        }
+    });
+    let number = AtomicUsize::new(0);
+    let run_id = eventually("a run has a second attempt", || async {
+        let run_id = start(&client, "job", &format!("r{}", number.fetch_add(1, Ordering::SeqCst)), revision).await.run_id;
+        assert_eq!(end(&client, &run_id).await.status(), RunStatus::Succeeded);
+        (step(&get(&client, &run_id).await, "push").attempt == 2).then_some(run_id)
+    })
+    .await;
+    let limits = limits.lock().clone();
+    let [unlearned @ .., first, second] = limits.as_slice() else { panic!("{limits:?}") };
+    assert!(unlearned.len() >= 10 && *first >= 5_000 && *second == 2 * first, "{limits:?}");
+    let history = command(&cluster, &["runs", "history", &run_id, "-o", "json"]).await;
+    assert!(history.contains("`attempt_timeout_times_usual` allows"), "{history}");
+}
+
 async fn compared(client: &Client, run_id: &str) -> v1::ExplainRunResponse {
     client.explain_run(v1::ExplainRunRequest { run_id: run_id.into(), compare: true, ..Default::default() }).await.unwrap()
 }

@@ -11,7 +11,7 @@
 //!
 //! Notices:
 //! - Each receiver accepts a message for each begin and each end of an event. The load ends an event only when its begin has arrived.
-//! - There is no other message, and a repeated one has the same id.
+//! - There is no other message, and a repeated one has the same id. But two leaders may each find the same risk.
 //!
 //! Sources: histories, the ledger of the service. I3, I4, I5, I7 and I23 judge the attempts themselves.
 
@@ -30,6 +30,10 @@ use crate::{
 };
 
 pub(crate) const INVARIANT: Invariant = Invariant { id: "I26", title: "services get the right requests and notices", check };
+
+/// A step with this id has no worker, so its run is at risk.
+const UNSERVED: &str = "unserved";
+const AT_RISK: &str = "quorus.run.at_risk";
 
 /// The uid of a run, a step, and its generation.
 type Generation<'e> = (&'e str, &'e str, u32);
@@ -146,6 +150,7 @@ fn due<'e>(run: &RunView<'e>) -> Vec<(&'static str, bool, &'e HistoryEvent)> {
         let is_approval = || run.planned(&event.step).is_some_and(|step| step.kind == "approval");
         let (kind, over_at) = match event.r#type() {
             EventType::RunEnded if event.run_status() == RunStatus::Failed => ("quorus.run.failed", EventType::RunReopened),
+            EventType::RunStarted if run.planned(UNSERVED).is_some() => (AT_RISK, EventType::RunEnded),
             EventType::RunLate => ("quorus.run.late", EventType::RunEnded),
             EventType::AttentionRequested => ("quorus.run.needs_attention", EventType::RunReopened),
             EventType::StepAwaiting if is_approval() => ("quorus.run.approval_waits", EventType::StepEnded),
@@ -175,7 +180,7 @@ fn notices(joined: &Joined<'_>, findings: &mut Findings) {
                         .with(posts.iter().copied().map(testimony))
                 };
                 findings.expect(posts.iter().any(|post| post.accepted_us.is_some()), || wrong("was never accepted"));
-                for pair in posts.windows(2) {
+                for pair in posts.windows(2).filter(|_| kind != AT_RISK) {
                     findings.expect(pair[0].body["id"] == pair[1].body["id"], || wrong("was repeated with another id"));
                 }
             }

@@ -6,6 +6,7 @@ pub(super) mod long;
 pub(super) mod misbehaving;
 pub(super) mod once;
 pub(super) mod stops;
+pub(super) mod usual;
 
 use std::time::Duration;
 

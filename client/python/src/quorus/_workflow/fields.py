@@ -67,6 +67,7 @@ class StepFields(_CommonFields, total=False):
     """The fields of a step beside its kind. A schema is a JSON Schema, or a type such as a dataclass."""
 
     timeout: Duration | Expr
+    attempt_timeout_times_usual: float
     run_on: Literal["success", "failure", "always"]
     continue_on_error: bool | Sequence[str]
     compensate: Fields

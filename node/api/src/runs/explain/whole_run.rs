@@ -127,6 +127,9 @@ fn causes(plan: &Plan, run: &LoadedRun, item_name: &dyn Fn(&StepId) -> String) -
 fn of_run(context: &ServiceContext, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Result<Vec<Reason>, Status> {
     let head = &run.head;
     let mut reasons = Vec::new();
+    if let Some(subject) = context.system.resources().at_risk.get(&run.info.uid).and_then(|risk| risk.subject.as_ref()) {
+        reasons.push(Reason::other(format!("will probably fail: {}", subject.reason)));
+    }
     if let Some((principal, reason)) = &head.paused_by {
         reasons.push(Reason::new(Kind::Paused, with_reason(format!("paused by {}: no new attempts begin", principal.subject), reason)));
     }

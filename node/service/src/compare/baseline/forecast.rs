@@ -43,8 +43,13 @@ pub(super) fn time_left(usual: &UsualDurations, plan: &Plan, run: &LoadedRun, no
         let is_approval = plan.planned(id).is_some_and(|step| matches!(step.kind, PlannedKind::Approval(_)));
         return Err(format!("step {id} waits for {}", if is_approval { "people" } else { "a signal" }));
     }
-    let forecast = Forecast { usual, plan, run, now };
+    let forecast = Forecast { usual, plan, run, now, needs_all: true };
     Ok(forecast.of_scope(&plan.body)?.plus(forecast.of_scope(&plan.finally)?))
+}
+
+/// How long the steps that the run's timeout counts take at least. Steps that earlier runs can't tell about count as zero.
+pub(super) fn least_time_left(usual: &UsualDurations, plan: &Plan, run: &LoadedRun, now: Timestamp) -> TimeLeft {
+    Forecast { usual, plan, run, now, needs_all: false }.of_scope(&plan.body).unwrap_or_default()
 }
 
 struct Forecast<'a> {
@@ -52,6 +57,8 @@ struct Forecast<'a> {
     plan: &'a Plan,
     run: &'a LoadedRun,
     now: Timestamp,
+    /// True if a step with an unknown duration makes the result unknown.
+    needs_all: bool,
 }
 
 impl Forecast<'_> {
@@ -62,7 +69,8 @@ impl Forecast<'_> {
         let mut ends: BTreeMap<usize, TimeLeft> = BTreeMap::new();
         for step in steps {
             let begin = step.needs.iter().filter_map(|need| ends.get(&need.index).copied()).fold(TimeLeft::default(), TimeLeft::longest);
-            ends.insert(step.index, begin.plus(self.of_step(step)?));
+            let left = self.of_step(step).or_else(|why| if self.needs_all { Err(why) } else { Ok(TimeLeft::default()) })?;
+            ends.insert(step.index, begin.plus(left));
         }
         Ok(ends.into_values().fold(TimeLeft::default(), TimeLeft::longest))
     }

@@ -208,3 +208,24 @@ fn groups_loops_skipped_steps_and_people_in_the_expected_end() {
     run.steps.insert("rare".into(), state(StepStatus::Leased, 4_000, None));
     assert_eq!(compare(&run).end_unknown, "step rare has no usual duration");
 }
+
+#[test]
+fn the_earliest_end_counts_the_steps_after_one_that_hangs() {
+    let usual = learned(&[Course([(1_700, 2_000), (0, 500), (500, 1_700), (500, 1_100)]); 10]);
+    let hanging = Course([(i64::MAX, i64::MAX), (0, i64::MAX), (i64::MAX, i64::MAX), (i64::MAX, i64::MAX)]);
+    assert_eq!([0, 60_000].map(|now| usual.earliest_end(&ETL_PLAN, &hanging.at(now), Timestamp(now)).0), [2_000, 61_500]);
+}
+
+#[test]
+fn a_timeout_follows_only_first_attempts_that_succeeded() {
+    let plan = plan(&ETL.replace("{id: extract,", "{id: extract, attempt_timeout_times_usual: 3,"));
+    let limit = |runs: &[(usize, u32, u64)]| {
+        let time = |attempts, ms| vec![StepTime::with_attempts(StepStatus::Succeeded, Some(Millis(3_600_000)), attempts, Some(Millis(ms)))];
+        let times: Vec<_> = runs.iter().flat_map(|(count, attempts, ms)| vec![time(*attempts, *ms); *count]).collect();
+        let usual = UsualDurations::new(Usual::of(vec![Millis(1); 10]).unwrap(), &["extract".into()], &times);
+        usual.attempt_timeouts(&plan).get("extract").map(|limit| limit.0)
+    };
+    assert_eq!(limit(&[(10, 1, 4_000), (20, 2, 90_000)]), Some(12_000), "neither waits for a worker nor retries count");
+    assert_eq!(limit(&[(10, 1, 20)]), Some(5_000));
+    assert_eq!(limit(&[(9, 1, 4_000), (41, 2, 90_000)]), None, "the step has become slower, and is measured anew");
+}

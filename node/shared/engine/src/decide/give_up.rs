@@ -18,7 +18,9 @@ pub(super) fn time_out(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, 
             return Some(format!(": `heartbeat_timeout` is {timeout}"));
         }
         let lease = state.lease.as_ref()?;
-        Some(format!(": `attempt_timeout` is {}", Millis(lease.attempt_deadline?.0.abs_diff(lease.leased_at.0))))
+        let field =
+            decider.learned_timeout(&instance, state.attempt).map_or("`attempt_timeout` is", |_| "`attempt_timeout_times_usual` allows");
+        Some(format!(": {field} {}", Millis(lease.attempt_deadline?.0.abs_diff(lease.leased_at.0))))
     });
     let failure = reserved(kind, format!("attempt {} ran out of time{}", attempt.attempt, limit.unwrap_or_default()));
     match decider.live(attempt).map(|(instance, state)| (instance, state.timed_out().is_some())) {

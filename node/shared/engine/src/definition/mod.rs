@@ -162,6 +162,8 @@ pub struct StepDefinition {
     pub timeout_expression: Option<String>,
     /// Time limit of one attempt, from its lease to its end.
     pub attempt_timeout: Option<Millis>,
+    /// A factor for the usual duration of an attempt, which shortens that limit.
+    pub attempt_timeout_times_usual: Option<f64>,
     /// How long the task may wait for a worker.
     pub schedule_timeout: Option<Millis>,
     /// The longest time between two signs of life from the worker's code.

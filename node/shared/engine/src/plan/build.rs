@@ -242,6 +242,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, mu
         kind,
         retry,
         timeout: step.and_then(|step| step.timeout).or(undo.and_then(|undo| undo.timeout)).or(default),
+        attempt_timeout_times_usual: step.and_then(|step| step.attempt_timeout_times_usual),
         run_on: step.map_or(RunOn::Success, |step| step.run_on),
         continue_on_error: step.map_or_else(ErrorMatch::default, |step| step.continue_on_error.clone()),
         point_of_no_return: step.is_some_and(|step| step.point_of_no_return),

@@ -6,6 +6,7 @@ use super::flatten::{Flat, Source, Vertex};
 use super::matrix::{FIELDS, kind_name};
 use super::types::Role;
 use super::{Problem, did_you_mean};
+use crate::expect::TIMES_USUAL_MAX;
 use crate::{Definition, Expect, Kind, Millis, OnConflict, PoolDefinition, RetryDefinition, RunOn, StepDefinition};
 
 /// Maximum of `max_attempts`. There are no unlimited retries.
@@ -36,7 +37,10 @@ pub(super) fn check(definition: &Definition, flat: &Flat<'_>, problems: &mut Vec
     }
     for vertex in &flat.vertices {
         match vertex.source {
-            Source::Step(step) => check_step(vertex, step, problems),
+            Source::Step(step) => {
+                check_step(vertex, step, problems);
+                problems.extend(step.attempt_timeout_times_usual.and_then(|times| check_times_usual(flat, vertex, times)));
+            }
             Source::Compensation(undo, _) => {
                 let path = &vertex.path;
                 if undo.kind.is_none() {
@@ -138,6 +142,20 @@ fn check_step(vertex: &Vertex<'_>, step: &StepDefinition, problems: &mut Vec<Pro
     }
 }
 
+/// Only steps that a successful run executes at most once have a usual duration.
+fn check_times_usual(flat: &Flat<'_>, vertex: &Vertex<'_>, times: f64) -> Option<Problem> {
+    let path = format!("{}.attempt_timeout_times_usual", vertex.path);
+    let mut around = std::iter::successors(vertex.parent, |index| flat.vertices[*index].parent);
+    if vertex.role == Role::OnAttention || around.any(|index| !matches!(flat.vertices[index].kind(), Some(Kind::Group(_)))) {
+        let problem = Problem::error(path, "field-not-allowed", "a step in a loop or in `on_attention` has no usual duration");
+        return Some(problem.with_hint("use `attempt_timeout`, or move the step into a child workflow"));
+    }
+    (!(1.0..=TIMES_USUAL_MAX).contains(&times)).then(|| {
+        let message = format!("`attempt_timeout_times_usual` must be from 1 to {TIMES_USUAL_MAX}, not {times}");
+        Problem::error(path, "invalid-timeout", message).with_hint("write for example `3`, for three times the usual duration")
+    })
+}
+
 /// Warns if `move_when_remaining` of a pool has no effect. It needs a next pool and a step with a
 /// timeout.
 fn check_pools(path: &str, pools: &[PoolDefinition], timeout: Option<Millis>, problems: &mut Vec<Problem>) {
@@ -160,6 +178,7 @@ fn is_present(step: &StepDefinition, field: &str) -> bool {
         "retry" => step.retry.is_some(),
         "timeout" => step.timeout.is_some() || step.timeout_expression.is_some(),
         "attempt_timeout" => step.attempt_timeout.is_some(),
+        "attempt_timeout_times_usual" => step.attempt_timeout_times_usual.is_some(),
         "schedule_timeout" => step.schedule_timeout.is_some(),
         "heartbeat_timeout" => step.heartbeat_timeout.is_some(),
         "compensate" => step.compensate.is_some(),

@@ -13,11 +13,12 @@ const TIMED: &[&str] = &["task", "http", "wait", "signal", "approval", "gate", "
 
 /// The fields that only some kinds allow, each with these kinds. All kinds allow the other fields:
 /// `id`, `needs`, `if`, `run_on`, `continue_on_error`, `description` and `labels`.
-pub const FIELDS: [(&str, &[&str]); 11] = [
+pub const FIELDS: [(&str, &[&str]); 12] = [
     ("with", &["task", "workflow", "use"]),
     ("retry", RETRIED),
     ("timeout", TIMED),
     ("attempt_timeout", EXECUTED),
+    ("attempt_timeout_times_usual", &["task", "http", "emit"]),
     ("schedule_timeout", EXECUTED),
     ("heartbeat_timeout", &["task"]),
     ("compensate", UNDONE),

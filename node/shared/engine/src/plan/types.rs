@@ -127,6 +127,8 @@ pub struct PlannedStep {
     pub retry: Option<RetryPolicy>,
     /// Time limit from when the step is ready until it ends.
     pub timeout: Option<Millis>,
+    /// A factor for the usual duration of an attempt, which shortens its time limit.
+    pub attempt_timeout_times_usual: Option<f64>,
     /// For which outcomes of its dependencies the step runs.
     pub run_on: RunOn,
     /// Failures of this step after which the scope continues.

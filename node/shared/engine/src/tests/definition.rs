@@ -40,6 +40,7 @@ fn step(args: &Args) -> StepDefinition {
         timeout: args.get("timeout").map(duration),
         timeout_expression: args.get("timeout_expression").map(plain),
         attempt_timeout: args.get("attempt_timeout").map(duration),
+        attempt_timeout_times_usual: args.get("times_usual").map(|times| times.parse().unwrap()),
         schedule_timeout: args.get("schedule_timeout").map(duration),
         heartbeat_timeout: args.get("heartbeat_timeout").map(duration),
         run_on: match args.get("run_on") {

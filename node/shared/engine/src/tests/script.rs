@@ -315,6 +315,7 @@ impl Script {
             principal: Principal { subject: "sam".to_owned(), ..Principal::default() },
             pinned: [("child".to_owned(), 7)].into(),
             dry_run: args.flag("dry_run"),
+            learned_timeouts: args.get("learned").map(|text| ("learns".to_owned(), duration(text))).into_iter().collect(),
             expected_by: args.get("expected").map(|text| START.plus(duration(text))),
             ancestry: args.get("depth").map(|depth| Box::new(crate::Ancestry { first: None, depth: depth.parse().unwrap(), root: None })),
             parent: args.get("parent").map(|step| Parent { step: step.to_owned(), ..Parent::default() }),

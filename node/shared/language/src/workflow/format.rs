@@ -32,6 +32,7 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.GroupStep.race", 5),
     ("quorus.v1.RepeatStep.initial", 5),
     ("quorus.v1.RepeatStep.next", 5),
+    ("quorus.v1.Step.attempt_timeout_times_usual", 6),
     ("quorus.v1.TaskStep.on_crash", 6),
     ("quorus.v1.TaskStep.cancel_grace", 6),
     ("quorus.v1.StepDefaults.on_crash", 6),

@@ -1,7 +1,7 @@
 //! Schedules a task: leases it at once if a worker has room, and queues it otherwise.
 
 use crate::{
-    EventKind, Payload, PlannedPool, PlannedTask, Route, Timestamp, Token, WorkerId,
+    EventKind, Millis, Payload, PlannedPool, PlannedTask, Route, Timestamp, Token, WorkerId,
     decide::Decider,
     run::{Instance, States},
 };
@@ -68,11 +68,20 @@ impl<'d> Decider<'_, 'd, '_> {
             lease: self.context.lease,
             input: first.input,
             step_deadline: first.step_deadline,
-            attempt_deadline: Some(self.context.now.plus(task.attempt_timeout)),
+            attempt_deadline: Some(self.context.now.plus(self.learned_timeout(instance, attempt).unwrap_or(task.attempt_timeout))),
         });
         if instance.step.point_of_no_return {
             self.pass_no_return(instance);
         }
+    }
+
+    /// The time limit of an attempt, if the usual duration makes it shorter than `attempt_timeout`. It doubles with each attempt, so
+    /// a step that has become slower still gets through. A repaired run has no such limits.
+    pub(in crate::decide) fn learned_timeout(&self, instance: &Instance<'d>, attempt: u32) -> Option<Millis> {
+        instance.step.attempt_timeout_times_usual.filter(|_| self.draft.head().generation == 0)?;
+        let first = self.draft.run.info().learned_timeouts.get(instance.id.as_str())?;
+        let limit = Millis(first.0.saturating_mul(2_u64.saturating_pow(attempt.saturating_sub(1))));
+        (limit < instance.step.kind.task()?.attempt_timeout).then_some(limit)
     }
 
     /// When the task has waited too long in its queue. It then moves to the next pool or fails.

@@ -24,6 +24,7 @@ impl Compiler {
             timeout: self.millis(&at("timeout"), step.timeout.as_ref()),
             timeout_expression: given(&step.timeout_expression),
             attempt_timeout: self.millis(&at("attempt_timeout"), step.attempt_timeout.as_ref()),
+            attempt_timeout_times_usual: step.attempt_timeout_times_usual,
             schedule_timeout: self.millis(&at("schedule_timeout"), step.schedule_timeout.as_ref()),
             heartbeat_timeout: self.millis(&at("heartbeat_timeout"), step.heartbeat_timeout.as_ref()),
             labels: step.labels.clone(),
