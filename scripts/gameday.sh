@@ -86,6 +86,8 @@ long)
             elif [[ $name == large-copy && $profile == dev ]]; then
                 # Debug builds can't start a thousand runs a second.
                 day "$name" --seed "$seed" --var starts=20
+            elif [[ $name == midnight && $profile == dev ]]; then
+                day "$name" --seed "$seed" --var due=20000
             elif [[ $name == backup-under-load && $profile == dev ]]; then
                 # Speeds are judged only in optimised builds, so a short load is enough.
                 day "$name" --seed "$seed" --var runs=200

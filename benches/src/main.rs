@@ -9,7 +9,7 @@
 //!   `pace.rs` decides when runs start, and measures their latencies.
 //! - `phase.rs` is one measurement; `load.rs` executes one run in it. `waiting.rs` and
 //!   `failover.rs` are the workloads that need more than one measurement.
-//! - `wake.rs` wakes many runs at once, and measures what others notice.
+//! - `wake.rs` wakes many runs at once, and measures what others notice. `shapes.rs` compares usual kinds of work.
 //! - `growth.rs` measures the same load while one quantity grows, and `steady.rs` while time passes;
 //!   `plot.rs` draws the curves.
 //! - `clients.rs` has the connections; `worker.rs` executes the tasks, and measures the time
@@ -39,6 +39,7 @@ mod plot;
 mod random;
 mod report;
 mod session;
+mod shapes;
 mod steady;
 mod target;
 mod waiting;

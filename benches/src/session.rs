@@ -20,6 +20,7 @@ use crate::{
     pace::Pace,
     phase::Phase,
     report::{self, Machine, Report, Waited},
+    shapes,
     target::Target,
     waiting::{self, Parking},
     wake,
@@ -70,8 +71,14 @@ pub(crate) async fn run(configuration: Configuration) -> anyhow::Result<()> {
     if configuration.options.observed && configuration.options.cluster.is_none() {
         return Err(Misuse("--observed needs nodes that this tool starts: add --cluster 3".to_owned()).into());
     }
-    if matches!(configuration.options.work, Work::Wake(_)) && configuration.options.cluster.is_none() {
-        return Err(Misuse("`wake` needs nodes that this tool starts: add --cluster 3".to_owned()).into());
+    if matches!(configuration.options.work, Work::Wake(_) | Work::Shapes(_)) && configuration.options.cluster.is_none() {
+        return Err(Misuse("this load needs nodes that this tool starts: add --cluster 3".to_owned()).into());
+    }
+    if let Work::Shapes(chain) = configuration.options.work {
+        return tokio::select! {
+            compared = shapes::run(&configuration, chain) => report::print(&configuration, &compared?),
+            () = ended() => Err(Interrupted.into()),
+        };
     }
     let machine = Machine::this();
     let mut target = tokio::select! {
@@ -196,7 +203,9 @@ async fn work<'a>(
             return Ok(Report { configuration, machine, cluster, measured, gap_ms, events, waited: None });
         }
         // The caller has handled these subcommands already.
-        Work::Growth(_) | Work::Steady(_) | Work::Wake(_) | Work::Worker | Work::Repeat { .. } => bail!("this subcommand makes no load"),
+        Work::Growth(_) | Work::Steady(_) | Work::Wake(_) | Work::Shapes(_) | Work::Worker | Work::Repeat { .. } => {
+            bail!("this subcommand makes no load")
+        }
     };
     let measured = phase.measure(configuration, target).await?;
     Ok(Report { configuration, machine, cluster, measured, gap_ms: None, events: Vec::new(), waited: None })

@@ -72,6 +72,23 @@ impl Workload {
         self
     }
 
+    /// The same workflows, whose steps call a URL.
+    pub(crate) fn calling(mut self, url: &str) -> Self {
+        let steps = self.plans.iter_mut().flat_map(|plan| &mut plan.workflow.spec.get_or_insert_default().steps);
+        let http = v1::HttpStep { url: url.to_owned(), allow_private: true, ..Default::default() };
+        steps.for_each(|step| step.kind = Some(Kind::Http(http.clone())));
+        self
+    }
+
+    /// The same workflows, whose runs all have one concurrency key.
+    pub(crate) fn with_one_key(mut self, limit: u32) -> Self {
+        for plan in &mut self.plans {
+            let concurrency = v1::Concurrency { key: "all".to_owned(), limit, ..Default::default() };
+            plan.workflow.spec.get_or_insert_default().concurrency = Some(concurrency);
+        }
+        self
+    }
+
     /// One task that is repeated `count` times: a small plan with a long history.
     pub(crate) fn repeat(count: usize, queue: &str) -> Self {
         let repeat = Kind::Repeat(v1::RepeatStep {

@@ -152,6 +152,15 @@ fn runs_that_wake_together_all_end_while_others_are_timed() {
 }
 
 #[test]
+fn each_shape_executes_the_same_runs() {
+    let result = result(&format!("shapes {ONE} --runs 20 --steps 2 --concurrency 4"));
+    let shapes = result["shapes"].as_array().unwrap();
+    let steps: Vec<_> = shapes.iter().map(|shape| (shape["shape"].as_str().unwrap(), shape["steps"].as_u64().unwrap())).collect();
+    assert_eq!(steps, [("plain", 40), ("http", 40), ("one-key", 40), ("fleet", 40)]);
+    assert!(shapes.iter().all(|shape| shape["cpu_ms_per_run"].is_f64()), "{result}");
+}
+
+#[test]
 fn what_grows_has_a_point_for_each_size_and_a_plot() {
     let folder = tempfile::tempdir().unwrap();
     let sizes = "--parked 0,20 --history 4 --steps 5 --shards 1,2 --payload 100";

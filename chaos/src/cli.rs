@@ -66,6 +66,7 @@ enum Verb {
     Workload(load::verb::Args),
     Services(load::services::Args),
     Fill(load::fill::Args),
+    Due(load::due::Args),
     Bench(load::bench::Args),
     /// Executes the tasks of a workload, and records every execution in a ledger
     Worker(load::worker::Args),
@@ -96,6 +97,7 @@ pub fn main() -> ExitCode {
         Verb::Workload(args) => wait_for(load::verb::run(args)),
         Verb::Services(args) => wait_for(load::services::run(args)),
         Verb::Fill(args) => wait_for(load::fill::run(args)),
+        Verb::Due(args) => wait_for(load::due::run(args)),
         Verb::Bench(args) => wait_for(load::bench::run(args)),
         Verb::Worker(args) => wait_for(load::worker::run(args)),
         Verb::Conformance(args) => conformance::run(args),

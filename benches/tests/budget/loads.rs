@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use quorus_proto::v1::{ApplyWorkflowRequest, RunStatus, Source, StartRunRequest, apply_workflow_request::Definition};
 use quorus_sdk::{Client, Options, Output, Worker};
-use quorus_sim::quiet::Site;
+use quorus_sim::quiet::{SERVICE, Site};
 
 use crate::counters::{Counts, Reader};
 
@@ -26,6 +26,9 @@ const IDLE_SECONDS: usize = 10;
 /// The runs of `payload step`, and the size of the text that each of their steps gets from the step before.
 const RELAYS: usize = 4;
 const PAYLOAD_BYTES: usize = 16 << 10;
+/// The workers of `fleet step`, and the slots of each.
+const FLEET: usize = 16;
+const FLEET_SLOTS: usize = 4;
 /// A new cluster spreads its leaderships over its nodes within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 
@@ -51,7 +54,7 @@ pub(crate) async fn count_all(site: Site, reader: Reader) -> anyhow::Result<Vec<
     };
     let worker = worker.register("nothing", |_| async { Ok(()) }).register("relay", relay).build()?;
     tokio::spawn(worker.run(std::future::pending()));
-    let client = Arc::new(Client::new(Options { endpoints, connector: Some(connector), ..Options::default() })?);
+    let client = Arc::new(Client::new(Options { endpoints: endpoints.clone(), connector: Some(connector.clone()), ..Options::default() })?);
     apply(&client).await?;
     tokio::time::sleep(SETTLES_WITHIN).await;
     // After the warm-up the nodes know the worker, the connections are open and the plans are
@@ -75,18 +78,7 @@ pub(crate) async fn count_all(site: Site, reader: Reader) -> anyhow::Result<Vec<
     counted("chain step", before, ALONE * STEPS);
 
     let before = reader.read();
-    let clients = (0..CLIENTS).map(|number| {
-        let client = client.clone();
-        tokio::spawn(async move {
-            for turn in 0..RUNS_EACH {
-                run(&client, "chain", format!("crowd-{number}-{turn}")).await?;
-            }
-            anyhow::Ok(())
-        })
-    });
-    for client in clients.collect::<Vec<_>>() {
-        client.await??;
-    }
+    crowd(&client, "chain").await?;
     counted("crowd step", before, CLIENTS * RUNS_EACH * STEPS);
 
     let before = reader.read();
@@ -102,7 +94,40 @@ pub(crate) async fn count_all(site: Site, reader: Reader) -> anyhow::Result<Vec<
     // The followers' share counts, too.
     tokio::time::sleep(APPLIED_WITHIN).await;
     counted("payload step", before, RELAYS * STEPS);
+
+    for (load, workflow, units) in
+        [("http step", "http", STEPS), ("one-key step", "one-key", STEPS), ("timer run", "timer", 1), ("fleet step", "fleet", STEPS)]
+    {
+        for number in (0..FLEET).filter(|_| workflow == "fleet") {
+            let worker = Worker::builder(endpoints.iter().cloned()).name(format!("worker-{number}")).connector(connector.clone());
+            let worker = worker.queue("fleet").concurrency(FLEET_SLOTS).register("nothing", |_| async { Ok(()) });
+            tokio::spawn(worker.build()?.run(std::future::pending()));
+        }
+        run(&client, workflow, format!("{workflow}-warm-up")).await?;
+        tokio::time::sleep(APPLIED_WITHIN).await;
+        let before = reader.read();
+        crowd(&client, workflow).await?;
+        tokio::time::sleep(APPLIED_WITHIN).await;
+        counted(load, before, CLIENTS * RUNS_EACH * units);
+    }
     Ok(costs)
+}
+
+/// Executes runs of a workflow from [`CLIENTS`] clients.
+async fn crowd(client: &Arc<Client>, workflow: &'static str) -> anyhow::Result<()> {
+    let clients = (0..CLIENTS).map(|number| {
+        let client = client.clone();
+        tokio::spawn(async move {
+            for turn in 0..RUNS_EACH {
+                run(&client, workflow, format!("{workflow}-{number}-{turn}")).await?;
+            }
+            anyhow::Ok(())
+        })
+    });
+    for client in clients.collect::<Vec<_>>() {
+        client.await??;
+    }
+    Ok(())
 }
 
 /// Applies the workflows. The client repeats the calls while the nodes start.
@@ -117,7 +142,13 @@ async fn apply(client: &Client) -> anyhow::Result<()> {
     }
     let items = (0..ITEMS).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
     let fanout = format!("    - {{id: each, for_each: {{in: [{items}], max_parallel: 250, steps: [{{id: item, {task}}}]}}}}\n");
-    for (name, steps) in [("chain", chain), ("fanout", fanout), ("relay", relay)] {
+    let shapes = [
+        ("http", chain.replace(task, &format!("http: {{url: '{SERVICE}/plain/'}}"))),
+        ("one-key", format!("{chain}  concurrency: {{key: all, limit: {}, on_conflict: queue}}\n", CLIENTS / 2)),
+        ("timer", "    - {id: nap, wait: {for: 1s}}\n".to_owned()),
+        ("fleet", chain.replace("queue: budget", "queue: fleet")),
+    ];
+    for (name, steps) in [("chain", chain), ("fanout", fanout), ("relay", relay)].into_iter().chain(shapes) {
         let text = format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec:\n  steps:\n{steps}");
         let definition = Some(Definition::Source(Source { text, ..Source::default() }));
         client

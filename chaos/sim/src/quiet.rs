@@ -27,6 +27,9 @@ use super::{
     },
 };
 
+/// The address of a service for `http` steps. It accepts every request to the path `/plain/`.
+pub const SERVICE: &str = super::world::service::URL;
+
 /// Number of nodes: the smallest cluster that survives the loss of one.
 const NODES: usize = 3;
 /// See [`Cluster::tick`].

@@ -30,6 +30,7 @@ pub const SHIPPED: &[(&str, &str)] = shipped![
     "leader-kill",
     "leader-kill-repeated",
     "lost-node",
+    "midnight",
     "misbehaving-workers",
     "moves-under-fire",
     "one-way-partition",

@@ -2,9 +2,11 @@
 //!
 //! [`verb`] drives it with the workloads of [`quorus_workload`], and [`worker`] executes their tasks. [`fill`] starts runs that only give
 //! shards more data, and [`mod@bench`] runs that measure the cluster. [`services`] tries each node at the end.
+//! [`due`] starts runs that are all due at the same time.
 
 mod availability;
 pub mod bench;
+pub mod due;
 pub mod fill;
 pub mod services;
 pub mod verb;

@@ -79,6 +79,14 @@ Examples:
   quorus bench wake --cluster 3 --runs 200000
   quorus bench wake --cluster 3 --runs 1000000 --by worker";
 
+pub(crate) const SHAPES: &str = "\
+Only with --cluster. Each shape gets a new cluster and the same runs. `plain` is a chain of tasks.
+`http` calls a server in this process, `one-key` lets 200 runs go on at a time, and `fleet` has 250
+workers with four slots each. `cpu_ms_per_run` is that of all nodes, and `of_plain` its ratio.
+
+Example:
+  quorus bench shapes --cluster 3 --runs 10000 --steps 5 --concurrency 1024";
+
 pub(crate) const START: &str = "\
 Examples:
   quorus bench start --cluster 3 --runs 10000 --concurrency 1024

@@ -162,6 +162,7 @@ mod tests {
             "mixed --seed 18446744073709551615",
             "waiting --for timer --concurrency 3",
             "wake --by worker --runs 9",
+            "shapes --steps 5",
             "start",
             "failover --graceful --cluster 3",
             "growth steps shards --steps 10,20",

@@ -34,6 +34,9 @@ pub enum Work {
     /// Wake many waiting runs at once, and measure what new starts and another namespace notice meanwhile
     #[command(after_help = help::WAKE)]
     Wake(Wake),
+    /// What usual shapes of work cost, compared with plain tasks: http steps, one concurrency key, many small workers
+    #[command(after_help = help::SHAPES)]
+    Shapes(Chain),
     /// Starts only: runs of one `set` step, which end with their start; one committed record a run, no task
     #[command(after_help = help::START)]
     Start(Start),
