@@ -246,13 +246,14 @@ fi
 if ((format >= 6)); then
     echo "golden: uses what format 6 has brought" >&2
     quietly apply -f since-6.yaml --yes
-    start fragile fragile
+    start unserved unserved
     for number in {1..10}; do
         start learns "learns-$number"
         until_run "learns-$number" succeeded
     done
-    is_at_risk() { quorus runs why fragile | grep 'will probably fail'; }
-    until_true "run fragile is at risk" is_at_risk
+    # Workers get the time of a lease to come.
+    is_at_risk() { sleep 0.2 && quorus runs why unserved | grep 'will probably fail'; }
+    until_true "run unserved is at risk" is_at_risk
     start unknown unknown
     until_run unknown failed
     start learns learns-11

@@ -37,7 +37,7 @@ pub use change::{
     redrive::redrive,
     trial::possible_repairs,
 };
-pub use compare::{Baselines, compare_run, earliest_end};
+pub use compare::{Baselines, compare_run, earliest_end, tasks_ahead};
 pub use context::ServiceContext;
 pub use internal::builtin_worker::start_builtin_worker;
 pub use quorus_storage::run_files;

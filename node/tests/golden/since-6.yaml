@@ -66,21 +66,15 @@ spec:
     - {id: work, task: {type: exec}, with: {command: "true"}, attempt_timeout_times_usual: 1000}
   output: learned
 ---
-# Its first attempt opens the breaker, so the run is at risk.
+# It has no worker, so it is at risk.
 api_version: quorus/v1
 kind: Workflow
-metadata: {name: fragile}
+metadata: {name: unserved}
 spec:
   steps:
-    - {id: call, task: {type: exec}, with: {command: 'test -n "$LATER"'}, limits: [fragile]}
-  output: called
----
-api_version: quorus/v1
-kind: Limit
-metadata: {name: fragile}
-spec: {namespaces: [default], breaker: {failures: 1, open_for: 1h}}
+    - {id: work, task: {type: exec, queue: unserved}, schedule_timeout: 2h}
 ---
 api_version: quorus/v1
 kind: Notifier
 metadata: {name: foresees}
-spec: {on: [at_risk], match: "run.workflow == 'fragile'", to: [{http: {url: "http://127.0.0.1:9/"}}]}
+spec: {on: [at_risk], match: "run.workflow == 'unserved'", to: [{http: {url: "http://127.0.0.1:9/"}}]}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorus_engine::Timestamp;
-use quorus_node_request::definitions::notifier::event_of;
+use quorus_node_request::definitions::notifier::{Notifier, event_of};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
@@ -42,42 +42,39 @@ pub(crate) async fn raise(context: &ServiceContext, alarm: &Alarm) -> Result<(),
     if book.notifiers.is_empty() || context.system.format() < Format::V3 {
         return Ok(());
     }
-    for command in commands(&book, alarm) {
-        context.port.propose(&command).await?;
+    for notice in notices(&book, alarm) {
+        context.port.propose(&command(&notice)).await?;
     }
     Ok(())
 }
 
-/// The commands that store the notices of an alarm.
-pub(super) fn commands(book: &ResourceBook, alarm: &Alarm) -> Vec<SystemCommand> {
-    let change = |notice: Notice| ChangeResource { name: notice_entry(&notice), resource: notice.encode_to_vec().into(), principal: None };
-    notices(book, alarm).into_iter().map(change).map(SystemCommand::ChangeResource).collect()
+/// The command that stores a notice.
+pub(super) fn command(notice: &Notice) -> SystemCommand {
+    SystemCommand::ChangeResource(ChangeResource { name: notice_entry(notice), resource: notice.encode_to_vec().into(), principal: None })
 }
 
 /// Creates a notice for each receiver that an alarm is for.
 fn notices(book: &ResourceBook, alarm: &Alarm) -> Vec<Notice> {
     let about: Vec<_> = alarm.about.iter().cloned().map(Arc::new).collect();
-    let event = event_of(alarm.cause);
-    let mut notices = Vec::new();
-    for (name, notifier) in &book.notifiers {
-        if !notifier.resource.is_on(event) || !about.iter().any(|run| notifier.resource.is_about(run)) {
-            continue;
-        }
-        if alarm.over && alarm.cause == NoticeCause::AtRisk && notifier.resource.groups_by_workflow() {
-            continue;
-        }
-        for (receiver, _) in (0..).zip(notifier.resource.receivers()) {
-            notices.push(Notice {
-                notifier: name.clone(),
-                receiver,
-                cause: alarm.cause.into(),
-                step: String::new(),
-                over: alarm.over,
-                time_ms: alarm.time.0,
-                subject: Some(alarm.subject.clone()),
-                trigger_uid: 0,
-            });
-        }
-    }
-    notices
+    let applies = |notifier: &Notifier| notifier.is_on(event_of(alarm.cause)) && about.iter().any(|run| notifier.is_about(run));
+    book.notifiers
+        .iter()
+        .filter(|(_, kept)| applies(&kept.resource))
+        .flat_map(|(name, kept)| notices_of(name, &kept.resource, alarm))
+        .collect()
+}
+
+/// Creates a notice for each receiver of a notifier.
+pub(super) fn notices_of(name: &str, notifier: &Notifier, alarm: &Alarm) -> Vec<Notice> {
+    let notice = |(receiver, _)| Notice {
+        notifier: name.to_owned(),
+        receiver,
+        cause: alarm.cause.into(),
+        step: String::new(),
+        over: alarm.over,
+        time_ms: alarm.time.0,
+        subject: Some(alarm.subject.clone()),
+        trigger_uid: 0,
+    };
+    (0..).zip(notifier.receivers()).map(notice).collect()
 }

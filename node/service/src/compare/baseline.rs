@@ -23,6 +23,10 @@ const UNUSUAL_FACTOR: f64 = 2.0;
 /// The shortest time limit that follows a usual duration. A change of the leader can delay an outcome by seconds.
 const ATTEMPT_TIMEOUT_MIN: Millis = Millis(5_000);
 
+/// A step has no usual attempt while most of its last this many executions had several. It may have become slower, and only
+/// attempts without a learned limit can show that.
+const RECENT_RUNS: usize = 5;
+
 /// The usual duration of a run or a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Usual {
@@ -106,7 +110,7 @@ impl StepTime {
 }
 
 impl UsualDurations {
-    /// `times` has a row for each earlier run, with a column for each of `steps`.
+    /// `times` has a row for each earlier run, newest first, with a column for each of `steps`.
     pub(super) fn new(run: Usual, steps: &[StepId], times: &[Vec<StepTime>]) -> Self {
         let usual = |column: usize, skipped: Option<Millis>| {
             let samples = times.iter().filter_map(|row| match row.get(column)? {
@@ -117,10 +121,15 @@ impl UsualDurations {
             Usual::of(samples.collect())
         };
         let attempt = |time: &StepTime| if let StepTime::OneAttempt { attempt, .. } = time { Some(*attempt) } else { None };
+        let is_mostly_repeated = |column: usize| {
+            let executed =
+                times.iter().filter_map(|row| row.get(column)).filter(|time| !matches!(time, StepTime::Skipped | StepTime::Unknown));
+            executed.take(RECENT_RUNS).filter(|time| attempt(time).is_none()).count() > RECENT_RUNS / 2
+        };
         let of_step = |column: usize| UsualStep {
             executed: usual(column, None),
             planned: usual(column, Some(Millis(0))),
-            attempt: Usual::of(times.iter().filter_map(|row| attempt(row.get(column)?)).collect()),
+            attempt: Usual::of(times.iter().filter_map(|row| attempt(row.get(column)?)).collect()).filter(|_| !is_mostly_repeated(column)),
         };
         Self { run, steps: steps.iter().enumerate().map(|(column, id)| (id.clone(), of_step(column))).collect() }
     }

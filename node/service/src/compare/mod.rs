@@ -1,6 +1,7 @@
 //! Compares a run with earlier runs of its workflow.
 //!
 //! - [`baseline`]: how long runs and steps usually take, and when a run will end.
+//! - [`ahead`]: the steps that a run still needs.
 //! - [`precedents`]: how often a failure happened before, and which repair helped.
 //! - [`earlier`]: reads the earlier runs.
 //! - [`cache`]: keeps usual durations for a while.
@@ -8,6 +9,7 @@
 //! Invariants: nothing is stored, and nothing here changes a run. Only runs of the same workflow in the same namespace are
 //! read. Whoever may read one run of a namespace may read all of them, so this node reads them on its own behalf.
 
+mod ahead;
 mod baseline;
 mod cache;
 mod earlier;
@@ -23,6 +25,7 @@ use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
+pub use self::ahead::tasks_ahead;
 use self::{
     baseline::{Usual, UsualDurations},
     cache::Cache,
@@ -72,7 +75,7 @@ pub(crate) async fn learned(context: &ServiceContext, (namespace, workflow): (&s
     Learned { allowed: allowed.map(|(times, usual)| times_usual(usual.p95, times)), timeouts }
 }
 
-/// When an open run ends if each step takes its median, and if what has no usual duration ends at once. `None` without a baseline.
+/// When an open run ends if each step takes its median, and if what is uncertain takes no time. `None` without a baseline.
 ///
 /// # Errors
 /// Says why the earlier runs can't be read.

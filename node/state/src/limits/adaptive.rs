@@ -102,6 +102,11 @@ impl Adaptive {
         self.earlier = self.earlier.saturating_sub(ended.succeeded.saturating_add(ended.failed));
     }
 
+    /// Lets the next successes raise the concurrency, whatever has failed before.
+    pub(super) fn forget_failures(&mut self) {
+        (self.owed, self.earlier, self.is_slower) = (0, 0, false);
+    }
+
     fn lower(&mut self, now: Millis, by: LoweredBy, in_use: u32, steps: u32) {
         if self.earlier == 0 {
             self.concurrency = self.concurrency.min(in_use.saturating_mul(2));
@@ -175,6 +180,15 @@ mod tests {
         fn cause(&self) -> Option<LoweredBy> {
             self.adaptive.lowered.map(|lowered| lowered.by)
         }
+    }
+
+    #[test]
+    fn failures_that_are_forgotten_do_not_keep_it_low() {
+        let mut adaptive = Adaptive::default();
+        adaptive.ended(&BOUNDS, Millis(0), EndedPermits { failed: 3, ..EndedPermits::default() }, 3);
+        adaptive.forget_failures();
+        adaptive.ended(&BOUNDS, Millis(1), EndedPermits { succeeded: 2, ..EndedPermits::default() }, 2);
+        assert_eq!(adaptive.concurrency(&BOUNDS), 2);
     }
 
     #[test]

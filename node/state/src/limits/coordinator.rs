@@ -337,8 +337,11 @@ impl LimitCoordinator {
             limit.key.is_empty() || spec.is_none_or(|spec| !breaker.is_idle(spec, now))
         });
         self.adapted.retain(|limit, adaptive| {
-            let is_used = limit.key.is_empty() || self.in_use.contains_key(limit) || now.0 < adaptive.used_at.0 + ADAPTED_KEPT.0;
-            is_used && rules.get(&limit.limit).is_some_and(|spec| spec.adapts_within().is_some())
+            let is_used = self.in_use.contains_key(limit) || now.0 < adaptive.used_at.0 + ADAPTED_KEPT.0;
+            if !is_used {
+                adaptive.forget_failures();
+            }
+            (is_used || limit.key.is_empty()) && rules.get(&limit.limit).is_some_and(|spec| spec.adapts_within().is_some())
         });
     }
 

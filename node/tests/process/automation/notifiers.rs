@@ -345,3 +345,24 @@ async fn a_run_is_at_risk_when_its_remaining_steps_usually_end_after_its_timeout
     receivers.risk("too-late", true).await;
     assert!(receivers.taken.lock().iter().all(|got| got.body["data"]["facts"]["run"] == "too-late"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_runs_at_risk_of_one_team_do_not_hide_those_of_another() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let cluster = Cluster::start_with(1, &[("QUORUS_LEASE", "3s")]).await;
+    let client = cluster.client();
+    let spec = |team, path| format!("{{on: [at_risk], match: \"run.id.startsWith('{team}')\", to: [{{http: {{url: '{base}/{path}'}}}}]}}");
+    apply_notifier(&client, &spec("a", "other")).await;
+    let text = format!("api_version: quorus/v1\nkind: Notifier\nmetadata: {{name: b}}\nspec: {}\n", spec("b", "events"));
+    let notifier = quorus_language::read_resource(&text, "b.yaml", "Notifier").unwrap();
+    client.apply_notifier(v1::ApplyNotifierRequest { notifier: Some(notifier), principal: None }).await.unwrap();
+    let revision = apply(&client, &risky("shared", "task: {type: work, selectors: {gpu: large}}")).await;
+    for number in 0..12 {
+        start(&client, "shared", &format!("a{number}"), revision).await;
+    }
+    receivers.took("other", "the last message that fits", |body| body["data"]["facts"]["more"].is_string()).await;
+    start(&client, "shared", "b", revision).await;
+    assert!(receivers.risk("b", false).await["reason"].as_str().unwrap().ends_with("with the label gpu=large"));
+    assert_eq!(receivers.taken.lock().iter().filter(|got| got.receiver == "other").count(), 10);
+}

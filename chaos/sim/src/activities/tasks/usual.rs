@@ -25,7 +25,7 @@ pub(crate) fn new(_: &Scene, _: &Story) -> Arc<dyn Activity> {
 
 impl Activity for Usual {
     fn definitions(&self) -> Vec<String> {
-        let limits = "attempt_timeout: 15s, attempt_timeout_times_usual: 2, retry: {max_attempts: 2, jitter: none}";
+        let limits = "attempt_timeout: 12s, attempt_timeout_times_usual: 2, retry: {max_attempts: 2, jitter: none}";
         vec![workflow(NAME, &format!("steps: [{{id: learns, task: {{type: work}}, with: '${{input}}', {limits}}}]"))]
     }
 

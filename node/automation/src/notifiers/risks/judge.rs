@@ -8,7 +8,7 @@ use std::{
 use quorus_engine::{Plan, PlannedStep, PlannedTask};
 use quorus_node_leader::dispatch::SubQueue;
 use quorus_node_request::wire::errors;
-use quorus_node_service::{ServiceContext, earliest_end};
+use quorus_node_service::{ServiceContext, earliest_end, tasks_ahead};
 use quorus_node_state::{
     limits::{LimitRef, hosts, hosts_by_step},
     store::{LoadedRun, ShardStore},
@@ -17,7 +17,6 @@ use quorus_proto::v1::BreakerState;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::ahead::tasks_ahead;
 use crate::notifiers::message::definition_of;
 
 /// How many sub-queues without workers are remembered.
@@ -94,7 +93,7 @@ impl<'a> Judge<'a> {
         }))
     }
 
-    /// The queues of a task, if none of them has a worker for it.
+    /// The queues of a task and what it demands, if none of them has a worker for it.
     fn without_worker(&mut self, step: &PlannedStep, task: &PlannedTask, run: &LoadedRun, is_reported: bool) -> Option<String> {
         let route = run.steps.get(&step.id).and_then(|state| state.route.as_deref());
         if task.is_routed() && route.is_none() {
@@ -108,7 +107,9 @@ impl<'a> Judge<'a> {
                 SubQueue { queue: queue.to_owned(), selectors: selectors.clone(), slots: task.slots, task_type: task.task_type.clone() };
             are_absent &= self.absent_since(sub_queue.of_namespace(&run.info.namespace)).is_some_and(|since| since.elapsed() >= patience);
         }
-        are_absent.then(|| task.queues(route).collect::<Vec<_>>().join(" or "))
+        let labels = selectors.iter().map(|(name, value)| format!(", with the label {name}={value}"));
+        let demands: String = labels.chain((task.slots > 1).then(|| format!(", with {} slots", task.slots))).collect();
+        are_absent.then(|| format!("{}{demands}", task.queues(route).collect::<Vec<_>>().join(" or ")))
     }
 
     fn absent_since(&mut self, sub_queue: SubQueue) -> Option<Instant> {

@@ -2,18 +2,15 @@
 //!
 //! Each node checks the open runs of the shards that it leads, a part of each namespace in each round. So the cost of a round
 //! does not grow with the runs that wait. Group 0 stores the raised alarms, in one commit with their notices.
-//!
-//! - [`ahead`]: the tasks that a run still needs.
-//! - [`judge`]: why a run will probably fail.
+//! [`judge`] says why a run will probably fail.
 
-mod ahead;
 mod judge;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorus_engine::{RunStatus, RunUid};
+use quorus_engine::{RunInfo, RunStatus, RunUid};
 use quorus_node_request::wire::errors;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -42,10 +39,13 @@ use super::{
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How many runs of a namespace a node checks in a round.
 const CHECKED_MAX: usize = 4_096;
-/// How many runs of a workflow are reported at a time. They usually have the same cause.
+/// How many runs of a workflow a notifier reports at a time. They usually have the same cause.
 const OF_WORKFLOW_MAX: usize = 10;
-/// How many runs of a namespace are reported at a time. Each node has all of them in memory.
+/// How many runs of a namespace a notifier reports at a time. Each node has all of them in memory.
 const OF_NAMESPACE_MAX: usize = 200;
+
+/// Ends the last message that fits.
+const MORE: &str = "further runs may be at risk; they are reported when earlier alarms are over";
 
 /// Starts the task that checks the runs until `stop` is cancelled.
 pub(super) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
@@ -82,10 +82,9 @@ async fn look(api: &ServiceContext, positions: &mut Positions, absences: &mut Ab
     api.port.read_barrier().await?;
     let book = api.system.resources();
     let mut round = Round { api, book: &book, judge: Judge::new(api, absences).await?, raised: BTreeMap::new(), changes: Vec::new() };
-    for (uid, known) in &book.at_risk {
-        if !shards.contains(&known.shard) || round.check_again(*uid, known).await {
-            *round.raised.entry((fact(known, "namespace").to_owned(), fact(known, "workflow").to_owned())).or_default() += 1;
-        }
+    book.at_risk.values().for_each(|known| round.count(known, &known.notifiers));
+    for (uid, known) in book.at_risk.iter().filter(|(_, known)| shards.contains(&known.shard)) {
+        round.check(known.shard, *uid).await;
     }
     let before = std::mem::take(positions);
     for shard in shards.iter().filter(|_| is_asked_for(&book)) {
@@ -94,10 +93,7 @@ async fn look(api: &ServiceContext, positions: &mut Positions, absences: &mut Ab
             let (filter, place) = (RunFilter::open(&namespace), (*shard, namespace));
             let page = store.list_runs(&filter, before.get(&place).copied(), CHECKED_MAX.div_ceil(shards.len())).map_err(internal)?;
             for uid in page.runs.iter().map(|run| run.cursor.uid).filter(|uid| !book.at_risk.contains_key(uid)) {
-                if let Err(status) = round.check(*shard, &store, uid).await {
-                    tracing::debug!(%uid, %status, "the risk of a run is not known");
-                }
-                tokio::task::consume_budget().await;
+                round.check(*shard, uid).await;
             }
             positions.extend(page.next.map(|next| (place, next)));
         }
@@ -116,71 +112,77 @@ struct Round<'a> {
     api: &'a ServiceContext,
     book: &'a ResourceBook,
     judge: Judge<'a>,
-    /// The number of alarms, by namespace and workflow.
-    raised: BTreeMap<(String, String), usize>,
+    /// The number of alarms by notifier and namespace, and then by workflow.
+    raised: BTreeMap<(String, String), BTreeMap<String, usize>>,
     changes: Vec<SystemCommand>,
 }
 
 impl Round<'_> {
-    /// Raises an alarm if a run is at risk.
-    async fn check(&mut self, shard: u32, store: &ShardStore, uid: RunUid) -> Result<(), Status> {
-        let Some(RunSummary { info, .. }) = self.watched(store, uid)? else { return Ok(()) };
-        let workflow = (info.namespace.clone(), info.workflow.clone());
-        let of_workflow = self.raised.get(&workflow).copied().unwrap_or(0);
-        let of_namespace: usize =
-            self.raised.iter().filter(|((namespace, _), _)| *namespace == info.namespace).map(|(_, count)| count).sum();
-        let left = OF_WORKFLOW_MAX.saturating_sub(of_workflow).min(OF_NAMESPACE_MAX.saturating_sub(of_namespace));
-        if left == 0 || self.api.system.objectives().muted_by(&info.namespace, &info.workflow, self.api.clock.now()).is_some() {
+    /// Raises, updates or ends the alarm about a run. It stays as it is if the risk is not known.
+    async fn check(&mut self, shard: u32, uid: RunUid) {
+        if let Err(status) = self.try_check(shard, uid).await {
+            tracing::debug!(%uid, %status, "the risk of a run is not known");
+        }
+        tokio::task::consume_budget().await;
+    }
+
+    async fn try_check(&mut self, shard: u32, uid: RunUid) -> Result<(), Status> {
+        let (book, store) = (self.book, self.api.store(shard));
+        let (known, run) = (book.at_risk.get(&uid), store.shown_summary(uid).map_err(internal)?);
+        let is_on_its_way = |run: &RunSummary| matches!(run.head.status, RunStatus::Queued | RunStatus::Running) && !run.info.dry_run;
+        let told = known.map_or(&[][..], |known| &known.notifiers);
+        let untold = run.filter(is_on_its_way).map(|run| self.untold(&run.info, told));
+        let is_watched =
+            untold.as_ref().is_some_and(|untold| !untold.is_empty() || told.iter().any(|name| book.notifiers.contains_key(name)));
+        let subject = if is_watched { self.subject(&store, uid, known.is_some()).await? } else { None };
+        let Some(subject) = subject else {
+            if let Some(known) = known {
+                let subject = known.subject.clone().unwrap_or_default();
+                told.iter().for_each(|name| self.tell(name, subject.clone(), true));
+                self.store(uid, None);
+            }
             return Ok(());
+        };
+        let mut notifiers = told.to_vec();
+        for (name, room) in untold.unwrap_or_default() {
+            let mut subject = subject.clone();
+            subject.facts.extend((room == 1).then(|| ("more".to_owned(), MORE.to_owned())));
+            self.tell(&name, subject, false);
+            notifiers.push(name);
         }
-        let Some(mut subject) = self.subject(store, uid, false).await? else { return Ok(()) };
-        if left == 1 {
-            subject
-                .facts
-                .insert("more".to_owned(), "further runs may be at risk; they are reported when earlier alarms are over".to_owned());
+        let risk = RunAtRisk { shard, run_uid: uid_to_proto(uid), subject: Some(subject), notifiers };
+        self.count(&risk, &risk.notifiers[told.len()..]);
+        let is_same = |known: &RunAtRisk| {
+            known.notifiers == risk.notifiers && ["cause", "step"].iter().all(|name| fact(known, name) == fact(&risk, name))
+        };
+        if !known.is_some_and(is_same) {
+            self.store(uid, Some(&risk));
         }
-        let matched = quorus_language::matched_run(&info).to_string();
-        let risk = RunAtRisk { shard, run_uid: uid_to_proto(uid), subject: Some(subject), matched };
-        self.tell(&risk, false);
-        self.store(uid, Some(&risk));
-        self.raised.insert(workflow, of_workflow + 1);
         Ok(())
     }
 
-    /// Ends an alarm if the risk is over, or updates its reason. Returns true if the alarm remains.
-    async fn check_again(&mut self, uid: RunUid, known: &RunAtRisk) -> bool {
-        let store = self.api.store(known.shard);
-        let subject = match self.watched(&store, uid) {
-            Ok(Some(_)) => self.subject(&store, uid, true).await,
-            other => other.map(|_| None),
-        };
-        match subject {
-            Ok(None) => {
-                self.tell(known, true);
-                self.store(uid, None);
-                return false;
-            }
-            Ok(subject) => {
-                let now = RunAtRisk { subject, ..known.clone() };
-                if ["cause", "step"].into_iter().any(|name| fact(&now, name) != fact(known, name)) {
-                    self.store(uid, Some(&now));
-                }
-            }
-            Err(status) => tracing::debug!(%uid, %status, "the risk of a run is not known"),
+    /// The notifiers that would report a risk of this run now, each with the number of runs that it can still report.
+    fn untold(&self, info: &RunInfo, told: &[String]) -> Vec<(String, usize)> {
+        if self.api.system.objectives().muted_by(&info.namespace, &info.workflow, self.api.clock.now()).is_some() {
+            return Vec::new();
         }
-        true
+        let room = |name: &String| {
+            let Some(raised) = self.raised.get(&(name.clone(), info.namespace.clone())) else { return OF_WORKFLOW_MAX };
+            let of_workflow = OF_WORKFLOW_MAX.saturating_sub(raised.get(&info.workflow).copied().unwrap_or(0));
+            of_workflow.min(OF_NAMESPACE_MAX.saturating_sub(raised.values().sum()))
+        };
+        let run = quorus_language::matched_run(info);
+        let asking = self.book.notifiers.iter().filter(|(name, kept)| kept.resource.is_on(NotifierEvent::AtRisk) && !told.contains(name));
+        let with_room =
+            asking.map(|(name, kept)| (name, kept, room(name))).filter(|(_, kept, room)| *room > 0 && kept.resource.is_about(&run));
+        with_room.map(|(name, _, room)| (name.clone(), room)).collect()
     }
 
-    /// The run, if it is on its way to a good end, and a notifier wants to know its risks.
-    fn watched(&self, store: &ShardStore, uid: RunUid) -> Result<Option<RunSummary>, Status> {
-        let is_watched = |RunSummary { info, head }: &RunSummary| {
-            let run = quorus_language::matched_run(info);
-            let mut notifiers = self.book.notifiers.values().map(|notifier| &notifier.resource);
-            matches!(head.status, RunStatus::Queued | RunStatus::Running)
-                && !info.dry_run
-                && notifiers.any(|notifier| notifier.is_on(NotifierEvent::AtRisk) && notifier.is_about(&run))
-        };
-        Ok(store.shown_summary(uid).map_err(internal)?.filter(is_watched))
+    fn count(&mut self, risk: &RunAtRisk, notifiers: &[String]) {
+        for name in notifiers {
+            let raised = self.raised.entry((name.clone(), fact(risk, "namespace").to_owned())).or_default();
+            *raised.entry(fact(risk, "workflow").to_owned()).or_default() += 1;
+        }
     }
 
     /// The content of the messages about a run. `None` if it is not at risk.
@@ -196,10 +198,10 @@ impl Round<'_> {
         Ok(Some(NoticeSubject { key: format!("run/{uid}"), title, reason, facts, link: String::new() }))
     }
 
-    fn tell(&mut self, risk: &RunAtRisk, over: bool) {
-        let (about, subject) = (serde_json::from_str(&risk.matched).into_iter().collect(), risk.subject.clone().unwrap_or_default());
-        let alarm = Alarm { cause: NoticeCause::AtRisk, over, time: self.api.clock.now(), about, subject };
-        self.changes.extend(alarm::commands(self.book, &alarm));
+    fn tell(&mut self, name: &str, subject: NoticeSubject, over: bool) {
+        let Some(kept) = self.book.notifiers.get(name).filter(|kept| !(over && kept.resource.groups_by_workflow())) else { return };
+        let alarm = Alarm { cause: NoticeCause::AtRisk, over, time: self.api.clock.now(), about: Vec::new(), subject };
+        self.changes.extend(alarm::notices_of(name, &kept.resource, &alarm).iter().map(alarm::command));
     }
 
     fn store(&mut self, uid: RunUid, risk: Option<&RunAtRisk>) {

@@ -1,8 +1,8 @@
 //! Estimates how long an active run still takes: the longest path through the steps that have not ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_engine::{Millis, Plan, PlannedKind, PlannedStep, RunStatus, StepStatus, Timestamp};
+use quorus_engine::{Millis, Plan, PlannedKind, PlannedStep, PlannedWait, RunStatus, StepStatus, Timestamp};
 use quorus_node_state::store::LoadedRun;
 
 use super::{Usual, UsualDurations, between, elapsed};
@@ -43,13 +43,15 @@ pub(super) fn time_left(usual: &UsualDurations, plan: &Plan, run: &LoadedRun, no
         let is_approval = plan.planned(id).is_some_and(|step| matches!(step.kind, PlannedKind::Approval(_)));
         return Err(format!("step {id} waits for {}", if is_approval { "people" } else { "a signal" }));
     }
-    let forecast = Forecast { usual, plan, run, now, needs_all: true };
+    let forecast = Forecast { usual, plan, run, now, certain: None };
     Ok(forecast.of_scope(&plan.body)?.plus(forecast.of_scope(&plan.finally)?))
 }
 
-/// How long the steps that the run's timeout counts take at least. Steps that earlier runs can't tell about count as zero.
+/// How long the steps that the run's timeout counts take at least. Steps that may be skipped, or that earlier runs
+/// can't tell about, count as zero.
 pub(super) fn least_time_left(usual: &UsualDurations, plan: &Plan, run: &LoadedRun, now: Timestamp) -> TimeLeft {
-    Forecast { usual, plan, run, now, needs_all: false }.of_scope(&plan.body).unwrap_or_default()
+    let certain = Some(crate::compare::ahead::steps_ahead(plan, run).iter().map(|step| step.index).collect());
+    Forecast { usual, plan, run, now, certain }.of_scope(&plan.body).unwrap_or_default()
 }
 
 struct Forecast<'a> {
@@ -57,8 +59,8 @@ struct Forecast<'a> {
     plan: &'a Plan,
     run: &'a LoadedRun,
     now: Timestamp,
-    /// True if a step with an unknown duration makes the result unknown.
-    needs_all: bool,
+    /// For a lower bound: the indices of the steps that count.
+    certain: Option<BTreeSet<usize>>,
 }
 
 impl Forecast<'_> {
@@ -69,10 +71,24 @@ impl Forecast<'_> {
         let mut ends: BTreeMap<usize, TimeLeft> = BTreeMap::new();
         for step in steps {
             let begin = step.needs.iter().filter_map(|need| ends.get(&need.index).copied()).fold(TimeLeft::default(), TimeLeft::longest);
-            let left = self.of_step(step).or_else(|why| if self.needs_all { Err(why) } else { Ok(TimeLeft::default()) })?;
+            let left = match &self.certain {
+                None => self.of_step(step)?,
+                Some(certain) if certain.contains(&step.index) => self.at_least(step),
+                Some(_) => TimeLeft::default(),
+            };
             ends.insert(step.index, begin.plus(left));
         }
         Ok(ends.into_values().fold(TimeLeft::default(), TimeLeft::longest))
+    }
+
+    fn at_least(&self, step: &PlannedStep) -> TimeLeft {
+        let has_begun = self.run.steps.get(&step.id).is_some_and(|state| state.status != StepStatus::Pending);
+        match &step.kind {
+            PlannedKind::Wait(PlannedWait::For(time)) if !has_begun => TimeLeft { median: time.0, p95: time.0 },
+            PlannedKind::Wait(_) if !has_begun => TimeLeft::default(),
+            PlannedKind::Group(_) if !has_begun => self.of_scope(&step.body).unwrap_or_default(),
+            _ => self.of_step(step).unwrap_or_default(),
+        }
     }
 
     fn of_step(&self, step: &PlannedStep) -> Result<TimeLeft, String> {

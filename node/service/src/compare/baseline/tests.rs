@@ -227,5 +227,17 @@ fn a_timeout_follows_only_first_attempts_that_succeeded() {
     };
     assert_eq!(limit(&[(10, 1, 4_000), (20, 2, 90_000)]), Some(12_000), "neither waits for a worker nor retries count");
     assert_eq!(limit(&[(10, 1, 20)]), Some(5_000));
-    assert_eq!(limit(&[(9, 1, 4_000), (41, 2, 90_000)]), None, "the step has become slower, and is measured anew");
+    assert_eq!(limit(&[(9, 1, 4_000), (41, 2, 90_000)]), None, "too few");
+    assert_eq!(limit(&[(3, 2, 90_000), (47, 1, 4_000)]), None, "the step has become slower, and is measured anew");
+    assert_eq!(limit(&[(3, 1, 50_000), (3, 2, 90_000), (44, 1, 4_000)]), Some(150_000));
+}
+
+#[test]
+fn the_earliest_end_leaves_out_what_may_be_skipped_and_waits_that_are_computed() {
+    let usual = learned(&[Course([(1_700, 2_000), (0, 500), (500, 1_700), (500, 1_100)]); 10]);
+    let end = |load: &str| {
+        let plan = plan(&ETL.replace("{id: load, needs: [extract], task: {type: t}}", &format!("{{id: load, needs: [extract], {load}}}")));
+        usual.earliest_end(&plan, &running(), Timestamp(0)).0
+    };
+    assert_eq!(["if: input.go, task: {type: t}", "wait: {for: '${input.time}'}", "wait: {for: 9s}"].map(end), [1_400, 1_400, 9_800]);
 }

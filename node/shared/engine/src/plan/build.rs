@@ -72,6 +72,7 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
         steps.push(PlannedStep { description: descriptions.take(vertex), computed_timeout: compiled.timeout, ..step });
     }
     problems.extend(recursion::own_successors(&definition.name, &steps));
+    problems.extend(steps.iter().filter_map(super::check_fields::useless_times_usual));
     Ok(Plan {
         namespace: definition.namespace.clone(),
         name: definition.name.clone(),

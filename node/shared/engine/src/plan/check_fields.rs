@@ -156,6 +156,14 @@ fn check_times_usual(flat: &Flat<'_>, vertex: &Vertex<'_>, times: f64) -> Option
     })
 }
 
+/// Warns if no attempt of a step can get a learned timeout.
+pub(super) fn useless_times_usual(step: &super::PlannedStep) -> Option<Problem> {
+    step.attempt_timeout_times_usual.and(step.kind.task()).filter(|task| !task.repeats_timeouts())?;
+    let message = "`attempt_timeout_times_usual` never acts: the step is not tried again after a timeout";
+    let problem = Problem::error(format!("{}.attempt_timeout_times_usual", step.path), "useless-timeout", message);
+    Some(problem.with_hint("the last attempt always has the whole `attempt_timeout`").as_warning())
+}
+
 /// Warns if `move_when_remaining` of a pool has no effect. It needs a next pool and a step with a
 /// timeout.
 fn check_pools(path: &str, pools: &[PoolDefinition], timeout: Option<Millis>, problems: &mut Vec<Problem>) {

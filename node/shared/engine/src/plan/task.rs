@@ -91,6 +91,12 @@ impl PlannedTask {
         self.assured_grace(default).unwrap_or(if has_timed_out { Millis(0) } else { default })
     }
 
+    /// True if a first attempt that times out is followed by another one.
+    pub(crate) fn repeats_timeouts(&self) -> bool {
+        let is_timeout = |kind: &String| [crate::failure_type::ATTEMPT_TIMEOUT, "QuorusHttpTimeout"].contains(&kind.as_str());
+        !self.fail_on_crash && self.retry.max_attempts > 1 && !self.retry.non_retryable.iter().any(is_timeout)
+    }
+
     /// True if an attempt must have stopped before its run goes on, because that run or its parent may undo something.
     pub fn is_awaited(&self, plan: &super::Plan, is_child_run: bool) -> bool {
         !self.only_reads && (plan.cleans_up || is_child_run)

@@ -75,13 +75,15 @@ impl<'d> Decider<'_, 'd, '_> {
         }
     }
 
-    /// The time limit of an attempt, if the usual duration makes it shorter than `attempt_timeout`. It doubles with each attempt, so
-    /// a step that has become slower still gets through. A repaired run has no such limits.
+    /// The time limit of an attempt, if the usual duration makes it shorter than `attempt_timeout`. It doubles with each attempt. The
+    /// last attempt has no such limit, so a step that has become slower still gets through. Neither has a repaired run.
     pub(in crate::decide) fn learned_timeout(&self, instance: &Instance<'d>, attempt: u32) -> Option<Millis> {
         instance.step.attempt_timeout_times_usual.filter(|_| self.draft.head().generation == 0)?;
+        let failures = self.draft.current(instance).map_or(0, |state| state.failures);
+        let task = instance.step.kind.task().filter(|task| task.repeats_timeouts() && failures + 1 < task.retry.max_attempts)?;
         let first = self.draft.run.info().learned_timeouts.get(instance.id.as_str())?;
         let limit = Millis(first.0.saturating_mul(2_u64.saturating_pow(attempt.saturating_sub(1))));
-        (limit < instance.step.kind.task()?.attempt_timeout).then_some(limit)
+        (limit < task.attempt_timeout).then_some(limit)
     }
 
     /// When the task has waited too long in its queue. It then moves to the next pool or fails.

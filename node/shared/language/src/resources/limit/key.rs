@@ -4,7 +4,7 @@
 //! Unlike templates of workflows, keys allow only paths and no expressions, because a key is
 //! evaluated for each attempt before its task is leased.
 
-use quorus_engine::RunInfo;
+use quorus_engine::{ENCRYPTED_MARKER, RunInfo};
 use serde_json::Value;
 
 /// A parsed key.
@@ -55,14 +55,16 @@ impl KeyTemplate {
         self.pieces.iter().any(|piece| matches!(piece, Piece::Path(path) if path[0] == "input"))
     }
 
-    /// Renders the key of a run. A path without a value becomes an empty text.
+    /// Renders the key of a run. A path without a value becomes an empty text. So does an encrypted value: its text differs in each
+    /// run, and the limit would limit nothing.
     pub fn render(&self, info: &RunInfo) -> String {
         let input: Value = if self.reads_input() { serde_json::from_slice(&info.input.data).unwrap_or(Value::Null) } else { Value::Null };
         let piece = |piece: &Piece| match piece {
             Piece::Text(text) => text.clone(),
             Piece::Path(path) if path[0] == "input" => {
                 let value = path[1..].iter().try_fold(&input, |value, part| value.get(part));
-                value.map_or_else(String::new, |value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+                let text = value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+                text.filter(|text| !text.contains(ENCRYPTED_MARKER)).unwrap_or_default()
             }
             Piece::Path(path) => match path[1].as_str() {
                 "id" => info.run_id.clone(),
@@ -88,7 +90,7 @@ mod tests {
         let info = RunInfo {
             workflow: "deploy".into(),
             labels: [("team".to_owned(), "core".to_owned())].into(),
-            input: Payload::json(&serde_json::json!({"customer": {"id": 7, "name": "x"}})),
+            input: Payload::json(&serde_json::json!({"customer": {"id": 7, "name": "x", "card": format!("{ENCRYPTED_MARKER}k1:abc}}}}")}})),
             ..RunInfo::default()
         };
         for (text, key) in [
@@ -97,6 +99,7 @@ mod tests {
             ("${input.customer.id}/${run.workflow}", "7/deploy"),
             ("c-${ input.customer.name }-${run.labels.team}", "c-x-core"),
             ("${input.nothing.here}", ""),
+            ("c-${input.customer.card}", "c-"),
         ] {
             assert_eq!(KeyTemplate::parse(text).unwrap().render(&info), key, "{text}");
         }

@@ -1,13 +1,24 @@
-//! Finds the tasks that a run will need if nothing fails. Pure.
+//! Finds the steps that a run will need if nothing fails. Pure.
 
 use std::collections::BTreeSet;
 
 use quorus_engine::{Plan, PlannedStep, RunOn, StepStatus};
 use quorus_node_state::store::LoadedRun;
 
-/// The steps with a task that has still to find a worker. Leaves out those that depend on a condition or on a failure, and those
-/// whose own failure would not end the run.
-pub(super) fn tasks_ahead<'p>(plan: &'p Plan, run: &LoadedRun) -> Vec<&'p PlannedStep> {
+/// The steps with a task that has still to find a worker, without those whose failure would not end the run.
+pub fn tasks_ahead<'p>(plan: &'p Plan, run: &LoadedRun) -> Vec<&'p PlannedStep> {
+    let waits = |step: &PlannedStep| {
+        run.steps
+            .get(&step.id)
+            .is_none_or(|state| matches!(state.status, StepStatus::Pending | StepStatus::Queued | StepStatus::BackingOff))
+    };
+    let is_optional =
+        |step| std::iter::successors(Some(step), |step: &&PlannedStep| plan.steps.get(step.parent?)).any(|step| step.continue_on_error.any);
+    steps_ahead(plan, run).into_iter().filter(|step| step.kind.task().is_some() && waits(step) && !is_optional(*step)).collect()
+}
+
+/// The steps that have not ended, without those that still depend on a condition or on a failure.
+pub(super) fn steps_ahead<'p>(plan: &'p Plan, run: &LoadedRun) -> Vec<&'p PlannedStep> {
     let mut found = Vec::new();
     add_scope(plan, run, &plan.body, &mut found);
     found
@@ -35,13 +46,9 @@ fn add_scope<'p>(plan: &'p Plan, run: &LoadedRun, scope: &[usize], found: &mut V
         };
         reached.extend((is_reached || is_executed).then_some(step.index));
         executed.extend(is_executed.then_some(step.index));
-        if !is_executed || status.is_final() || step.continue_on_error.any {
-            continue;
-        }
-        if step.kind.task().is_none() {
-            add_scope(plan, run, &step.body, found);
-        } else if matches!(status, StepStatus::Pending | StepStatus::Queued | StepStatus::BackingOff) {
+        if is_executed && !status.is_final() {
             found.push(step);
+            add_scope(plan, run, &step.body, found);
         }
     }
 }
