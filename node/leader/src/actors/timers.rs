@@ -40,6 +40,8 @@ use crate::{
 /// If a timer is still in the index this long after its command was sent, the command is sent
 /// again.
 const FIRE_AGAIN: Duration = Duration::from_secs(5);
+/// Least time between two sweeps of the timers that were fired.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// How many timers of this leadership are remembered as its own. If there are more, the ones due
 /// last are forgotten: they fire `clock_offset_max` late, as timers of other leaders do.
 const OWN_MAX: usize = 10_000;
@@ -90,6 +92,8 @@ pub(crate) struct TimersState {
     parts: u32,
     /// Timers whose command was sent, and when to send it again.
     fired: BTreeMap<Timer, Instant>,
+    /// When the old entries of `fired` are removed. That passes all of them, so it must not happen at each look.
+    sweep_at: Instant,
     /// Timers that this leadership armed, by its own clock.
     own: BTreeSet<Timer>,
     /// The due timers of each range.
@@ -133,6 +137,7 @@ impl Actor for Timers {
             due: with.ranges.iter().map(|range| DueTimers::new(range.first)).collect(),
             with,
             fired: BTreeMap::new(),
+            sweep_at: now,
             own: BTreeSet::new(),
             start: ScanStart::new(),
             earliest: None,
@@ -182,7 +187,10 @@ impl TimersState {
             return Ok(NO_QUORUM_PAUSE);
         }
         let now = Instant::now();
-        self.fired.retain(|_, again| *again > now);
+        if self.sweep_at <= now {
+            self.fired.retain(|_, again| *again > now);
+            self.sweep_at = now + SWEEP_EVERY;
+        }
         let wall = self.with.clock.now();
         let long_gone = wall.minus(Millis::of(self.with.dispatcher.times().clock_offset_max));
         while self.own.first().is_some_and(|timer| timer.due < long_gone) {
@@ -276,7 +284,8 @@ impl TimersState {
             let inherited = || dispatcher.inherited_until(timer.uid).filter(|_| ends_attempts(timer.kind));
             let stopping = timer.step.as_ref().filter(|_| timer.kind == TimerKind::CancelGrace);
             let stopping = stopping.and_then(|step| dispatcher.stopping_until(timer.uid, step));
-            let waits_until = self.fired.get(timer).copied().or_else(inherited).max(stopping).filter(|until| *until > now);
+            let waits_until =
+                self.fired.get(timer).copied().filter(|again| *again > now).or_else(inherited).max(stopping).filter(|until| *until > now);
             let left = self.left(timer);
             if waits_until.is_some() || left > dispatcher.times().clock_offset_max {
                 restart_at = restart_at.min(waits_until.unwrap_or(now + left));
