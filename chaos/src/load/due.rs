@@ -5,8 +5,7 @@
 //! | `due.open_runs` | the runs that were still open when `start` returned |
 //! | `due.missing_runs` | the runs that `count` did not find as succeeded |
 //!
-//! The runs are not part of the evidence. Before the replicas of a game day are exported,
-//! `quorus runs purge --workflow unrecorded-due` should remove them.
+//! The runs are not in the workload's records. They stay, so the replicas must also agree on them.
 
 use std::{process::ExitCode, time::Duration};
 
