@@ -23,7 +23,7 @@ use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use quorus_node_base::observe::diagnostics;
 use quorus_node_base::{
-    config::{Invalid, print},
+    config::{Drill, Invalid, print},
     folder,
     net::addresses::{AllowedAddresses, Cidr},
     version::Version,
@@ -44,7 +44,16 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one node, with settings from file, environment and flags.
-    Serve(SettingArgs),
+    Serve {
+        #[command(flatten)]
+        settings: SettingArgs,
+        /// For `quorus drill`: pass the messages of workers through this socket.
+        #[arg(long, hide = true)]
+        drill: Option<PathBuf>,
+        /// For `quorus drill`: a host that steps may call.
+        #[arg(long, hide = true, requires = "drill")]
+        drill_host: Vec<String>,
+    },
     /// Run a cluster on this machine, for trying things out and for development.
     Dev(DevArgs),
     /// Confirm that a copied or restored data folder is the latest one of its node. The node must
@@ -169,8 +178,9 @@ pub fn run() -> ExitCode {
 
 fn answer(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Serve(settings) => {
-            let resolved = load(&settings)?;
+        Command::Serve { settings, drill, drill_host } => {
+            let mut resolved = load(&settings)?;
+            resolved.config.drill = drill.map(|socket| Drill { socket, hosts: drill_host });
             diagnostics::set_settings(&print::table(&resolved));
             serve::run(resolved.config)
         }

@@ -9,6 +9,7 @@ mod automation;
 mod base;
 mod cluster;
 mod definitions;
+mod drill;
 mod flow;
 mod objectives;
 mod output;
@@ -56,6 +57,8 @@ enum Command {
     Init(init::Args),
     /// Execute a workflow on this machine; needs no cluster; exit code 3 unless the run succeeds
     Try(trial::Args),
+    /// Find out whether steps are safe to repeat, and are undone; executes them against your test systems, and needs no cluster
+    Drill(drill::Args),
     /// Check workflow definitions without a cluster
     Validate(validate::Args),
     /// Show what a run of a workflow would do; needs no cluster; checks --input against its schema
@@ -213,6 +216,7 @@ impl Command {
             self,
             Self::Init(_)
                 | Self::Try(_)
+                | Self::Drill(_)
                 | Self::Validate(_)
                 | Self::Explain(_)
                 | Self::Schema(_)
@@ -301,6 +305,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::Init(args) => init::run(&args, globals),
         Command::Try(args) => trial::run(args, globals).await,
+        Command::Drill(args) => Box::pin(drill::run(args, globals)).await,
         Command::Validate(args) => validate::run(&args, globals),
         Command::Plan(args) => plan::run(&args, globals).await,
         Command::Explain(args) => schema::explain(&args, globals),

@@ -69,7 +69,8 @@ def test_the_tutorial_works(tmp_path):
                 continue
             code, printed = terminal.run(command)
             assert shows(printed, expected), f"{command}\n{printed}"
-            assert code == (3 if "run                   failed" in expected else 0), f"{command}\n{printed}"
+            codes = {"run                   failed": 3, "VIOLATED": 1}
+            assert code == next((code for text, code in codes.items() if text in expected), 0), f"{command}\n{printed}"
         steps = terminal.run("quorus runs describe release-2")[1]
         assert re.findall(r"task +succeeded +(\d)", steps) == ["1", "1", "1"], steps
 

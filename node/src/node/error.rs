@@ -43,6 +43,9 @@ pub enum Error {
     /// The receiver of traces can't be used.
     #[error(transparent)]
     Traces(#[from] traces::Error),
+    /// The drill that has started the node does not listen.
+    #[error("can't reach the drill")]
+    Drill(#[source] io::Error),
     /// A replica can't be opened.
     #[error("can't open a replica")]
     Replica(#[from] quorus_raft::Error),

@@ -195,7 +195,10 @@ fn service_context(
     let host = Host::new(raft_options(replication.clone(), config, &cluster_id), disk.clone(), peers.clone())?;
     let led = LedShards::default();
     let dispatcher = Dispatcher::new(times, clock.clone(), led.clone());
-    let gateway = Gateway::new(me, config.labels.get("region").map_or("", String::as_str), system, logs.clone());
+    let mut gateway = Gateway::new(me, config.labels.get("region").map_or("", String::as_str), system, logs.clone());
+    if let Some(drill) = &config.drill {
+        gateway = gateway.with_drill(&drill.socket).map_err(Error::Drill)?;
+    }
     gateway.start(nodes, dispatcher.clone(), peers, host.tasks(), stop);
     let address = config.advertise.clone();
     let search = Search { me, cluster_id: cluster_id.clone(), address: address.clone(), join: config.join.clone(), trust: trust.clone() };

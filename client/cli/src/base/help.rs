@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 
 /// The commands, by what they are for.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("to write workflows", &["init", "try", "validate", "plan", "test", "stub", "explain", "schema", "import"]),
+    ("to write workflows", &["init", "try", "validate", "plan", "test", "drill", "stub", "explain", "schema", "import"]),
     ("to apply definitions", &["diff", "apply", "workflows", "templates", "schedules", "calendars", "triggers"]),
     ("for runs", &["start", "runs", "approvals", "deadletters", "concurrency", "files", "namespaces"]),
     ("for workers", &["worker", "workers", "queues", "limits", "breakers"]),

@@ -75,6 +75,11 @@ impl Member {
 }
 
 impl Input {
+    /// Takes this JSON as the input, unless the flags have given JSON. Their members are added to it.
+    pub(crate) fn or(self, whole: Option<String>) -> Self {
+        Self { whole: self.whole.or(whole), ..self }
+    }
+
     /// The input as JSON, with the types that this workflow asks for. `None` if there is no input.
     pub(crate) fn json(&self, workflow: Option<&v1::Workflow>) -> Result<Option<String>, Failure> {
         if self.members.is_empty() {

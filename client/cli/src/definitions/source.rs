@@ -89,7 +89,7 @@ fn extension(path: &Path) -> String {
     path.extension().map(|extension| extension.to_string_lossy().to_lowercase()).unwrap_or_default()
 }
 
-/// True for files that belong to definitions but have none: tests (`x.test.yaml`), stubs
+/// True for files that belong to definitions but have none: tests (`x.test.yaml`), drills (`x.drill.yaml`), stubs
 /// (`stub.yaml`, `x.stub.yaml`), inputs (`input.json`, `x.input.json`), dashboards
 /// (`x.dashboard.json`) and schemas (`x.schema.json`).
 fn is_companion(path: &Path) -> bool {
@@ -97,7 +97,7 @@ fn is_companion(path: &Path) -> bool {
     let json = extension(path) == "json";
     let last = stem.rsplit('.').next().unwrap_or_default();
     let is_schema = json && stem.ends_with(".schema");
-    is_schema || (last == "test" && stem != "test") || last == "stub" || (matches!(last, "input" | "dashboard") && json)
+    is_schema || (matches!(last, "test" | "drill") && stem != last) || last == "stub" || (matches!(last, "input" | "dashboard") && json)
 }
 
 /// The mistake of a JSON file that has none of the fields of a definition. It is probably the input of a run.

@@ -8,7 +8,8 @@ use crate::{
     runs::{lifecycle, lifecycle_view},
 };
 
-pub(super) struct Answers {
+#[derive(Clone)]
+pub(crate) struct Answers {
     approve: bool,
     /// The signals that were not sent yet, with their payloads.
     signals: Vec<(String, Option<v1::Payload>)>,
@@ -16,7 +17,7 @@ pub(super) struct Answers {
 
 impl Answers {
     /// `signals` have the form `NAME` or `NAME=JSON`.
-    pub(super) fn new(approve: bool, signals: &[String]) -> Result<Self, Failure> {
+    pub(crate) fn new(approve: bool, signals: &[String]) -> Result<Self, Failure> {
         let parse = |signal: &String| {
             let (name, payload) = signal.split_once('=').map_or((signal.as_str(), None), |(name, payload)| (name, Some(payload)));
             Ok((name.to_owned(), lifecycle::payload("--signal", payload)?))
@@ -24,7 +25,7 @@ impl Answers {
         Ok(Self { approve, signals: signals.iter().map(parse).collect::<Result<_, Failure>>()? })
     }
 
-    pub(super) fn unsent(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn unsent(&self) -> impl Iterator<Item = &str> {
         self.signals.iter().map(|(name, _)| name.as_str())
     }
 
@@ -34,46 +35,59 @@ impl Answers {
         let Some(state) = run.steps.iter().find(|state| state.step == step && state.status() == v1::StepStatus::Awaiting) else {
             return Ok(());
         };
-        let runs = runs_command(client);
-        let (answered, flag, commands) = match &state.approval {
-            Some(approval) => {
-                let role = approval.approvers.first().cloned().unwrap_or_default();
-                // Each approval needs another person, and none of them may be the one who started the run.
-                let people: Vec<String> = (1..=approval.required).map(|number| format!("approver-{number}")).collect();
-                let words = [run_id, step, "--role", &role].map(shell_word).join(" ");
-                let commands = people.iter().map(|person| format!("{runs} approve {words} --as {person}")).collect();
-                let answered = if self.approve { Some(approve(client, run_id, step, &role, people).await) } else { None };
-                (answered, "--approve".to_owned(), commands)
-            }
-            None => {
-                let name = shell_word(&state.signal);
-                let command = format!("{runs} signal {} {name} --payload '{{}}'", shell_word(run_id));
-                (self.signal(client, run_id, &state.signal).await, format!("--signal {name}=JSON"), vec![command])
-            }
-        };
-        match answered {
+        match self.give(client, run_id, state).await {
             Some(Ok(())) => return Ok(()),
             Some(Err(failure)) => drop(failure.within(&format!("step `{step}`")).report()),
             None => {}
         }
+        let runs = runs_command(client);
+        let (flag, commands) = match &state.approval {
+            Some(approval) => {
+                let words = [run_id, step, "--role", &role(approval)].map(shell_word).join(" ");
+                ("--approve".to_owned(), people(approval).map(|person| format!("{runs} approve {words} --as {person}")).collect())
+            }
+            None => {
+                let name = shell_word(signals_of(state).next().unwrap_or_default());
+                (format!("--signal {name}=JSON"), vec![format!("{runs} signal {} {name} --payload '{{}}'", shell_word(run_id))])
+            }
+        };
         let hint =
             format!("step `{step}` waits. `quorus try {flag}` answers it; so does this, in another terminal:\n{}", commands.join("\n"));
         term::remark(globals, hint_line(&hint).trim_end());
         Ok(())
     }
 
-    /// Sends the next signal with this name. `None` if there is none.
-    async fn signal(&mut self, client: &Client, run_id: &str, name: &str) -> Option<Result<(), Failure>> {
-        let (name, payload) = self.signals.remove(self.signals.iter().position(|(given, _)| given == name)?);
+    /// Gives a waiting step its approvals, or the next signal that it takes. `None` if there is no answer for it.
+    pub(crate) async fn give(&mut self, client: &Client, run_id: &str, state: &v1::StepState) -> Option<Result<(), Failure>> {
+        if let Some(approval) = &state.approval {
+            return if self.approve { Some(approve(client, run_id, &state.step, approval).await) } else { None };
+        }
+        let next = self.signals.iter().position(|(given, _)| signals_of(state).any(|name| name == given))?;
+        let (name, payload) = self.signals.remove(next);
         let signal_id = uuid::Uuid::new_v4().to_string();
         let request = v1::SignalRunRequest { run_id: run_id.to_owned(), name, signal_id, payload, ..Default::default() };
         Some(client.signal_run(request).await.map(drop).map_err(Failure::from))
     }
 }
 
-async fn approve(client: &Client, run_id: &str, step: &str, role: &str, people: Vec<String>) -> Result<(), Failure> {
-    for subject in people {
-        let principal = Some(v1::Principal { subject, roles: vec![role.to_owned()], ..Default::default() });
+/// The signals that a `signal` step or a durable function takes.
+pub(crate) fn signals_of(state: &v1::StepState) -> impl Iterator<Item = &str> {
+    let of_function = state.journal.iter().flat_map(|journal| &journal.signals);
+    of_function.chain([&state.signal]).map(String::as_str).filter(|name| !name.is_empty())
+}
+
+fn role(approval: &v1::ApprovalState) -> String {
+    approval.approvers.first().cloned().unwrap_or_default()
+}
+
+/// Each approval needs another person, and none of them may be the one who started the run.
+fn people(approval: &v1::ApprovalState) -> impl Iterator<Item = String> + use<> {
+    (1..=approval.required).map(|number| format!("approver-{number}"))
+}
+
+async fn approve(client: &Client, run_id: &str, step: &str, approval: &v1::ApprovalState) -> Result<(), Failure> {
+    for subject in people(approval) {
+        let principal = Some(v1::Principal { subject, roles: vec![role(approval)], ..Default::default() });
         let (run_id, step, reason) = (run_id.to_owned(), step.to_owned(), "--approve".to_owned());
         client.approve_step(v1::ApproveStepRequest { run_id, step, reason, principal, ..Default::default() }).await?;
     }

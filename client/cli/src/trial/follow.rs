@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Something that happened.
-pub(super) enum Seen {
+pub(crate) enum Seen {
     /// An event or a log line, for people.
     Line(String),
     /// A step waits for an approval or a signal.
@@ -32,7 +32,7 @@ pub(super) enum Seen {
     NeedsAttention { run_id: String },
 }
 
-pub(super) struct Follower {
+pub(crate) struct Follower {
     /// The uid of the run that was started.
     root: String,
     /// All runs that were seen, by their uids.
@@ -62,17 +62,17 @@ struct Followed {
 type Found = Vec<((i64, i32), Seen)>;
 
 impl Follower {
-    pub(super) fn new(run: &v1::Run) -> Self {
+    pub(crate) fn new(run: &v1::Run) -> Self {
         let root = Followed { id: run.run_id.clone(), uid: run.run_uid.clone(), ..Followed::default() };
         Self { root: run.run_uid.clone(), runs: BTreeMap::from([(run.run_uid.clone(), root)]) }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.runs.get(&self.root).is_some_and(|root| root.has_ended)
     }
 
     /// Returns what has happened since the last call.
-    pub(super) async fn look(&mut self, client: &Client) -> Result<Vec<Seen>, Failure> {
+    pub(crate) async fn look(&mut self, client: &Client) -> Result<Vec<Seen>, Failure> {
         let mut found = Found::new();
         let mut waiting = VecDeque::from([self.root.clone()]);
         while let Some(run) = waiting.pop_front().and_then(|uid| self.runs.get_mut(&uid)) {

@@ -1,4 +1,4 @@
-//! The node and the workers of `quorus try`, as child processes.
+//! The node and the workers of `quorus try` and `quorus drill`, as child processes.
 //!
 //! Invariant: each child reads a pipe from this process, and cleans up and ends when that pipe closes. So nothing stays
 //! behind, however this process ends. The children are in process groups of their own, so Ctrl-C does not reach them.
@@ -20,7 +20,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-use super::{Args, LOOK_EVERY, setup::Setup};
+use super::{LOOK_EVERY, setup::Setup};
 use crate::{
     base::{Failure, programs},
     runs::files,
@@ -30,11 +30,36 @@ const NODE: &str = "quorusd";
 /// How many of the children's last log lines an error shows.
 const LOG_LINES_SHOWN: usize = 20;
 
-pub(super) struct Local {
+#[derive(Debug, clap::Args)]
+pub(crate) struct LocalArgs {
+    /// How many commands a worker executes at a time; raised to the largest `slots` of a task
+    #[arg(long, short, default_value_t = 8, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
+    concurrency: u16,
+    /// Folder with a file for each secret; `QUORUS_SECRET_<NAME>` in the environment comes first
+    #[arg(long, env = "QUORUS_SECRETS_DIR", value_name = "DIR", hide_env_values = true)]
+    pub(crate) secrets_dir: Option<PathBuf>,
+    /// For steps in containers: podman, docker, or the path of one of them [default: podman if it is installed, else docker]
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) engine: Option<PathBuf>,
+    /// Folder with the profiles that steps in containers name
+    #[arg(long, value_name = "DIR")]
+    pub(crate) profiles: Option<PathBuf>,
+    /// Port of the node's API [default: a free one]
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
+    port: u16,
+    /// Port of the web console [default: a free one]
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
+    http_port: u16,
+    /// Flags for the node, as for `quorusd serve`
+    #[arg(last = true, value_name = "SERVE FLAGS")]
+    pub(crate) node_flags: Vec<String>,
+}
+
+pub(crate) struct Local {
     /// The address of the node's API.
-    pub(super) endpoint: String,
+    pub(crate) endpoint: String,
     /// The address of its web console.
-    pub(super) console: String,
+    pub(crate) console: String,
     /// The node, and then the workers.
     children: Vec<Child>,
     /// The queues of the workers, by their kind and labels.
@@ -47,7 +72,7 @@ pub(super) struct Local {
 
 impl Local {
     /// Starts the node, waits until it is ready, and starts the workers.
-    pub(super) async fn start(args: &Args, setup: &Setup) -> Result<Self, Failure> {
+    pub(crate) async fn start(args: &LocalArgs, setup: &Setup) -> Result<Self, Failure> {
         let log = tempfile::tempfile().map_err(|error| Failure::error(format!("can't make a temporary file: {error}")))?;
         let mut local = Self {
             endpoint: String::new(),
@@ -90,7 +115,7 @@ impl Local {
     /// Starts a worker, unless others of its kind and with its labels serve these queues.
     fn start_worker(
         &mut self,
-        args: &Args,
+        args: &LocalArgs,
         setup: &Setup,
         kind: &'static str,
         labels: &BTreeMap<String, String>,
@@ -121,7 +146,7 @@ impl Local {
     }
 
     /// Starts workers for the tasks with computed queues or selectors that wait for one.
-    async fn start_on_demand(&mut self, args: &Args, setup: &Setup, client: &Client) -> Result<(), Failure> {
+    async fn start_on_demand(&mut self, args: &LocalArgs, setup: &Setup, client: &Client) -> Result<(), Failure> {
         if setup.on_demand.is_empty() {
             return Ok(());
         }
@@ -137,7 +162,7 @@ impl Local {
         Ok(())
     }
 
-    fn command(&self, program: &Path, args: &Args) -> io::Result<Command> {
+    fn command(&self, program: &Path, args: &LocalArgs) -> io::Result<Command> {
         let mut command = Command::new(program);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(self.log.try_clone()?).process_group(0);
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
@@ -148,7 +173,7 @@ impl Local {
     }
 
     /// Starts further workers when they are needed, until a child ends by itself.
-    pub(super) async fn supervise(&mut self, args: &Args, setup: &Setup, client: &Client) -> Failure {
+    pub(crate) async fn supervise(&mut self, args: &LocalArgs, setup: &Setup, client: &Client) -> Failure {
         // `wait` would close the child's pipe.
         loop {
             match self.children.iter_mut().position(|child| !matches!(child.try_wait(), Ok(None))) {
@@ -163,7 +188,7 @@ impl Local {
     }
 
     /// Stops the workers with their commands, and then the node.
-    pub(super) async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         while let Some(mut child) = self.children.pop() {
             drop(child.stdin.take());
             // Waiting fails only for a process that is gone.
@@ -173,18 +198,23 @@ impl Local {
 
     /// A failure with the end of what the children wrote.
     fn failure(&mut self, what: &str) -> Failure {
-        let mut log = Vec::new();
-        // Without the log, the failure is only shorter.
-        let _ = self.log.rewind().and_then(|()| self.log.read_to_end(&mut log));
-        let log = String::from_utf8_lossy(&log);
-        let lines: Vec<&str> = log.lines().collect();
-        let last = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
-        Failure::error(if last.is_empty() { what.to_owned() } else { format!("{what}; the log ends with:\n{}", last.join("\n")) })
+        Failure::error(with_log(what, &mut self.log))
     }
 }
 
+/// A message, followed by the last lines of a log.
+pub(crate) fn with_log(what: &str, file: &mut File) -> String {
+    let mut log = Vec::new();
+    // Without the log, the message is only shorter.
+    let _ = file.rewind().and_then(|()| file.read_to_end(&mut log));
+    let log = String::from_utf8_lossy(&log);
+    let lines: Vec<&str> = log.lines().collect();
+    let last = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
+    if last.is_empty() { what.to_owned() } else { format!("{what}; the log ends with:\n{}", last.join("\n")) }
+}
+
 /// True for a variable that is meant for the user's own clusters, such as `QUORUS_JOIN`, `QUORUS_CONFIG` or `QUORUS_KEY`.
-fn is_setting(name: &OsStr) -> bool {
+pub(crate) fn is_setting(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(b"QUORUS_") && !is_secret_variable(name) && name != quorus_language::scale::VARIABLE
 }
 

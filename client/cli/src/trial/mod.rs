@@ -4,11 +4,13 @@
 //! - `local.rs` starts and stops the node and the workers.
 //! - `follow.rs` collects the events and log lines of the run and its children.
 //! - `answers.rs` answers steps that wait for an approval or a signal.
+//!
+//! `quorus drill` uses these, too.
 
-mod answers;
-mod follow;
-mod local;
-mod setup;
+pub(crate) mod answers;
+pub(crate) mod follow;
+pub(crate) mod local;
+pub(crate) mod setup;
 
 use std::{
     path::{Path, PathBuf},
@@ -22,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::{
     answers::Answers,
     follow::{Follower, Seen},
-    local::Local,
+    local::{Local, LocalArgs},
     setup::Setup,
 };
 use super::{
@@ -34,7 +36,7 @@ use super::{
         input::{self, InputArgs},
         names,
     },
-    definitions::{apply, definition::Resource, source},
+    definitions::{apply, source},
     output::{
         term,
         text::{plural, span},
@@ -84,30 +86,11 @@ pub(crate) struct Args {
     /// Send this signal when a step waits for it; may be repeated
     #[arg(long, value_name = "NAME[=JSON]")]
     signal: Vec<String>,
-    /// How many commands a worker executes at a time; raised to the largest `slots` of a task
-    #[arg(long, short, default_value_t = 8, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
-    concurrency: u16,
-    /// Folder with a file for each secret; `QUORUS_SECRET_<NAME>` in the environment comes first
-    #[arg(long, env = "QUORUS_SECRETS_DIR", value_name = "DIR", hide_env_values = true)]
-    secrets_dir: Option<PathBuf>,
     /// Keep the files that the steps of the run have stored, each as DIR/STEP/NAME; the folder must be new or empty
     #[arg(long, value_name = "DIR")]
     files_to: Option<PathBuf>,
-    /// For steps in containers: podman, docker, or the path of one of them [default: podman if it is installed, else docker]
-    #[arg(long, value_name = "PROGRAM")]
-    engine: Option<PathBuf>,
-    /// Folder with the profiles that steps in containers name
-    #[arg(long, value_name = "DIR")]
-    profiles: Option<PathBuf>,
-    /// Port of the node's API [default: a free one]
-    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
-    port: u16,
-    /// Port of the web console [default: a free one]
-    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
-    http_port: u16,
-    /// Flags for the node, as for `quorusd serve`
-    #[arg(last = true, value_name = "SERVE FLAGS")]
-    node_flags: Vec<String>,
+    #[command(flatten)]
+    local: LocalArgs,
 }
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
@@ -129,24 +112,20 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let setup = Setup::new(
         apply::in_order(checked.resources, globals)?,
         args.workflow.as_deref(),
-        (args.dry_run, containers::engine(args.engine.clone()).is_ok()),
+        (args.dry_run, containers::engine(args.local.engine.clone()).is_ok()),
         globals,
     )?;
-    for remark in &setup.remarks {
+    for remark in setup.remarks.iter().chain(&setup.unserved) {
         term::remark(globals, remark);
     }
-    let workflow = setup.resources.iter().find_map(|resource| match resource {
-        Resource::Workflow { loaded, .. } if loaded.plan.name == setup.workflow.name => Some(&loaded.workflow),
-        _ => None,
-    });
     let request = v1::StartRunRequest {
         workflow: setup.workflow.name.clone(),
         run_id: "try".to_owned(),
-        input: input::payload(input.json(workflow)?),
+        input: input::payload(input.json(setup.definition())?),
         labels: labels(args.label.clone()),
         ..Default::default()
     };
-    let mut local = Local::start(&args, &setup).await?;
+    let mut local = Local::start(&args.local, &setup).await?;
     let globals = &Globals {
         endpoints: vec![local.endpoint.clone()],
         namespace: Some(setup.workflow.namespace.clone()),
@@ -166,7 +145,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect_to_wait(globals, None)?;
     let ended = tokio::select! {
         ended = tried => ended,
-        failure = local.supervise(&args, &setup, &client) => Err(failure),
+        failure = local.supervise(&args.local, &setup, &client) => Err(failure),
     };
     local.stop().await;
     for name in answers.unsent() {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::PlannedKind;
 use quorus_executors::{container, exec};
+use quorus_sdk::v1;
 
 use crate::{
     base::{Failure, Globals},
@@ -16,11 +17,11 @@ const APPLIED: [&str; 4] = ["workflow", "limit", "secret", "calendar"];
 type Workers = BTreeMap<BTreeMap<String, String>, BTreeSet<String>>;
 
 #[derive(Debug)]
-pub(super) struct Setup {
+pub(crate) struct Setup {
     /// The definitions, in the order in which they are applied.
-    pub(super) resources: Vec<Resource>,
+    pub(crate) resources: Vec<Resource>,
     /// The workflow that is started.
-    pub(super) workflow: Name,
+    pub(crate) workflow: Name,
     /// The queues of each worker, by its labels. Steps may select different values of a label, so one worker can't serve all.
     pub(super) workers: Workers,
     /// The same for the workers that run containers.
@@ -30,12 +31,14 @@ pub(super) struct Setup {
     /// The most slots that a command takes.
     pub(super) slots: u32,
     /// What the person should know before the run begins.
-    pub(super) remarks: Vec<String>,
+    pub(crate) remarks: Vec<String>,
+    /// A warning for each step that needs a worker of the person's own.
+    pub(crate) unserved: Vec<String>,
 }
 
 impl Setup {
     /// `has_engine` is true if podman or Docker is installed.
-    pub(super) fn new(
+    pub(crate) fn new(
         all: Vec<Resource>,
         wanted: Option<&str>,
         (is_dry_run, has_engine): (bool, bool),
@@ -48,7 +51,7 @@ impl Setup {
         let others = others.iter().map(Resource::name).filter(|other| other.kind.name != quorus_language::TEMPLATE_KIND);
         let mut remarks: Vec<String> = others.map(|other| format!("{} {} is left out of this try", other.kind, other.name)).collect();
         let (mut workers, mut container_workers) = (Workers::new(), Workers::new());
-        let (mut slots, mut on_demand) = (1, BTreeSet::new());
+        let (mut slots, mut on_demand, mut unserved) = (1, BTreeSet::new(), Vec::new());
         let (mut waiting, mut reached) = (vec![first], BTreeSet::from([first.name().name]));
         while let Some(Resource::Workflow { loaded, .. }) = waiting.pop() {
             for step in &loaded.plan.steps {
@@ -73,7 +76,7 @@ impl Setup {
                     }
                     PlannedKind::Task(task) if task.builtin.is_none() => {
                         let (task_type, queue) = (&task.task_type, &task.queue);
-                        remarks
+                        unserved
                             .push(warning(format!("waits until you connect a worker for the type `{task_type}` on the queue `{queue}`")));
                     }
                     PlannedKind::Task(task) if !task.selectors.is_empty() => {
@@ -92,7 +95,15 @@ impl Setup {
             }
         }
         let workflow = first.name().in_namespace(globals);
-        Ok(Self { resources, workflow, workers, container_workers, on_demand, slots, remarks })
+        Ok(Self { resources, workflow, workers, container_workers, on_demand, slots, remarks, unserved })
+    }
+
+    /// The definition of the workflow that is started.
+    pub(crate) fn definition(&self) -> Option<&v1::Workflow> {
+        self.resources.iter().find_map(|resource| match resource {
+            Resource::Workflow { loaded, .. } if loaded.plan.name == self.workflow.name => Some(&loaded.workflow),
+            _ => None,
+        })
     }
 }
 
@@ -161,8 +172,8 @@ mod tests {
         let schedule = "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: often}\nspec: {every: 1m, run: {workflow: x}}\n";
         let documents = [workflow("x", "{id: a, task: {type: db.migrate}}, {id: b, workflow: {name: absent}}"), schedule.to_owned()];
         let setup = setup(&documents, None).unwrap();
-        assert_eq!((setup.resources.len(), setup.remarks.len()), (1, 3));
-        for (remark, part) in setup.remarks.iter().zip(["schedule often is left out", "`db.migrate`", "`absent`"]) {
+        assert_eq!((setup.resources.len(), setup.remarks.len(), setup.unserved.len()), (1, 2, 1));
+        for (remark, part) in setup.remarks.iter().chain(&setup.unserved).zip(["schedule often is left out", "`absent`", "`db.migrate`"]) {
             assert!(remark.contains(part), "{remark}");
         }
     }

@@ -125,6 +125,8 @@ pub struct Config {
     /// Private address ranges that `http`, `gate` and `emit` steps may call. Public addresses are
     /// always allowed.
     pub http_allow_private: Vec<Cidr>,
+    /// Set if `quorus drill` has started the node. This is no setting.
+    pub drill: Option<Drill>,
     /// The folder with a file for each secret.
     pub secrets_dir: Option<PathBuf>,
     /// The folder that must contain the files with secrets of triggers. Without it, they can be
@@ -136,6 +138,15 @@ pub struct Config {
     pub limits: Limits,
     /// The format and the level of the log.
     pub log: Log,
+}
+
+/// What `quorus drill` tells its node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Drill {
+    /// Where the drill listens.
+    pub socket: PathBuf,
+    /// The only hosts that steps may call.
+    pub hosts: Vec<String>,
 }
 
 /// The backup from which a new cluster is made.
@@ -335,6 +346,7 @@ impl Config {
             otlp: None,
             builtin_concurrency: 1000,
             http_allow_private: Vec::new(),
+            drill: None,
             secrets_dir: None,
             trigger_secrets_dir: None,
             raft: Raft {

@@ -182,6 +182,7 @@ impl Reader {
             otlp: self.otlp(),
             builtin_concurrency: self.integer("builtin_concurrency") as u32,
             http_allow_private: self.value("http_allow_private", value::cidrs),
+            drill: None,
             secrets_dir: self.folder("secrets_dir"),
             trigger_secrets_dir: self.folder("trigger_secrets_dir"),
             raft,

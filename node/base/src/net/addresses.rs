@@ -10,6 +10,10 @@ use std::{
     str::FromStr,
 };
 
+use reqwest::Url;
+
+use super::http_url;
+
 /// A range of addresses, for example `10.0.0.0/8`, `fd00::/8` or `127.0.0.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cidr {
@@ -108,18 +112,38 @@ pub enum Refusal {
     /// The address is a metadata service. No setting can allow it.
     #[error("is where a cloud tells the node its own credentials; no step may call it, and no setting allows it")]
     Metadata,
+    /// The node is that of a drill, whose settings don't name the host.
+    #[error("is not among the hosts that the drill may call; if it is a test system, name it with `--allow-host`")]
+    NotInDrill,
 }
 
 /// The addresses that a node may call.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedAddresses {
     allowed: Vec<Cidr>,
+    /// If set, URLs may have no other hosts.
+    hosts: Option<Vec<String>>,
 }
 
 impl AllowedAddresses {
     /// Allows public addresses, and the given ranges.
     pub fn new(allowed: Vec<Cidr>) -> Self {
-        Self { allowed }
+        Self { allowed, hosts: None }
+    }
+
+    /// Allows these hosts, whether they are private or not, and no others.
+    pub fn of_drill(hosts: &[String]) -> Self {
+        Self { hosts: Some(hosts.iter().map(|host| http_url::named_host(host)).collect()), ..Self::everywhere() }
+    }
+
+    /// The same without private addresses.
+    pub fn only_public(&self) -> Self {
+        Self { allowed: Vec::new(), hosts: self.hosts.clone() }
+    }
+
+    /// Returns an error if the host of the URL must not be called, whatever its address is.
+    pub fn check_host(&self, url: &Url) -> Result<(), Refusal> {
+        if self.hosts.as_ref().is_none_or(|hosts| hosts.contains(&http_url::host(url))) { Ok(()) } else { Err(Refusal::NotInDrill) }
     }
 
     /// Allows every address except metadata services.

@@ -16,7 +16,10 @@ pub fn start_builtin_worker(config: &Config, lease: Duration, context: &Arc<Serv
         tracing::warn!(why, "secrets in Vault can't be used");
     }
     let signals = Arc::new(EmittedSignals::new(context.clone()));
-    let allowed_addresses = AllowedAddresses::new(config.http_allow_private.clone());
+    let allowed_addresses = match &config.drill {
+        Some(drill) => AllowedAddresses::of_drill(&drill.hosts),
+        None => AllowedAddresses::new(config.http_allow_private.clone()),
+    };
     let services = Services::new(allowed_addresses, context.secrets.clone(), signals, context.outside.clone());
     let clock = context.clock.clone();
     let arguments = executors::Arguments {

@@ -5,6 +5,7 @@ mod command_line;
 mod command_output;
 mod costs;
 mod dev;
+mod drill;
 mod dry_run;
 mod foreign_client;
 mod http_api;

@@ -51,7 +51,7 @@ fn temporary_files(folder: &Path) -> usize {
     fs::read_dir(folder.join("tmp")).unwrap().count()
 }
 
-fn until(what: &str, condition: impl Fn() -> bool) {
+pub(super) fn until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "{what}");

@@ -154,7 +154,7 @@ impl Outgoing {
     pub(super) fn new(allowed_addresses: AllowedAddresses) -> Self {
         // Without proxies: a proxy would resolve names by itself, and could connect to any address.
         let client = |allowed_addresses| GuardedClient::new(allowed_addresses, http_client::builder().no_proxy());
-        Self { public: client(AllowedAddresses::default()), private: client(allowed_addresses), outside: None }
+        Self { public: client(allowed_addresses.only_public()), private: client(allowed_addresses), outside: None }
     }
 
     /// Creates the client for addresses that the node's operator configures. It uses the proxies
@@ -325,8 +325,9 @@ pub(super) fn header(name: &str, value: &str, confidential: bool) -> Result<(Hea
     Ok((name, value))
 }
 
-/// Checks a URL that contains an IP address. Host names are checked when they are resolved.
+/// Checks the host of a URL. The addresses of a name are checked when it is resolved.
 fn check(allowed_addresses: &AllowedAddresses, url: &Url) -> Result<(), AddressRefused> {
+    allowed_addresses.check_host(url).map_err(|why| AddressRefused { place: http_url::host(url), why })?;
     match http_url::address(url) {
         Some(address) => allowed_addresses.check(address).map_err(|why| AddressRefused { place: address.to_string(), why }),
         None => Ok(()),

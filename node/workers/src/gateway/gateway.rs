@@ -2,7 +2,7 @@
 //! lead shards.
 
 use std::collections::BTreeMap;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines, slot_gauges::SlotGauges};
+use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, drill::Drill, registry::WaitingLines, slot_gauges::SlotGauges};
 
 /// Pause before a link is opened again. It doubles after each failure, up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -58,6 +58,7 @@ pub struct Gateway {
     /// Each token ends the open link to a node.
     links: Arc<Mutex<BTreeMap<u64, CancellationToken>>>,
     obstacles: watch::Sender<BTreeSet<Obstacle>>,
+    drill: Option<Drill>,
 }
 
 impl Gateway {
@@ -72,7 +73,17 @@ impl Gateway {
             system: system.clone(),
             links: Arc::default(),
             obstacles: watch::Sender::default(),
+            drill: None,
         }
+    }
+
+    /// Lets all messages from and to workers pass through the drill that listens at `socket`.
+    ///
+    /// # Errors
+    /// If no drill listens there.
+    pub fn with_drill(self, socket: &Path) -> io::Result<Self> {
+        let direct = self.clone();
+        Ok(Self { drill: Some(Drill::connect(socket, move |session, message| direct.received(session, message))?), ..self })
     }
 
     /// Starts the links: in memory to this node's own dispatcher, by gRPC to the other nodes.
@@ -105,7 +116,15 @@ impl Gateway {
     /// Registers the session of a worker whose stream has begun. Returns its number.
     pub fn open(&self, register: v1::RegisterWorker, worker: WorkerSender) -> u64 {
         let mut registry = self.registry.lock();
-        let session = registry.open(register, worker);
+        let session = match &self.drill {
+            None => registry.open(register, worker),
+            Some(drill) => {
+                let (sender, responses) = mpsc::unbounded_channel();
+                let session = registry.open(register, sender);
+                drill.open(session, responses, worker);
+                session
+            }
+        };
         metrics::gauge!(names::WORKERS).set(registry.view().len() as f64);
         session
     }
@@ -120,6 +139,9 @@ impl Gateway {
     /// Handles a message from a worker.
     pub fn received(&self, session: u64, message: v1::work_request::Message) {
         use v1::work_request::Message;
+        if let Some(drill) = &self.drill {
+            return drill.received(session, message);
+        }
         let mut registry = self.registry.lock();
         match message {
             // The stream's reader handles the first registration, and refuses a second one. It also unpacks batches.

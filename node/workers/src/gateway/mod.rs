@@ -5,6 +5,7 @@
 //! - [`registry`]: connected workers, the leases that they hold, and their credits.
 //! - [`gateway`]: links to leaders.
 //! - [`session`]: the stream of one worker.
+//! - [`drill`]: passes all messages through `quorus drill`.
 //! - [`slot_gauges`]: the metrics of used and offered slots.
 //! - [`validation`]: checks what workers report.
 //! - [`oversized`]: answers outcomes that are too long for a message.
@@ -16,6 +17,7 @@
 //!
 //! Invariant: a gateway acknowledges an outcome only after the leader did.
 
+mod drill;
 mod flow;
 #[expect(clippy::module_inception, reason = "the file has the main type of this folder, `Gateway`")]
 mod gateway;

@@ -1,0 +1,146 @@
+//! The places in a run at which a drill causes faults, and the kinds of faults.
+
+use std::fmt;
+
+use quorus_engine::StepId;
+
+/// The name that stands for the first checkpoint of a task.
+pub(super) const CHECKPOINT: &str = "checkpoint";
+
+/// One execution of a step. It has the same name in each run, although the ids of runs differ.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Execution {
+    /// The workflow of a child run. Empty in the run that the drill has started.
+    pub(super) workflow: String,
+    /// The step with its items, such as `hosts[2].patch`.
+    pub(super) step: StepId,
+    /// Counts the executions with this workflow and step, from 1.
+    pub(super) nth: usize,
+}
+
+/// What in a task is recorded.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    /// Its success.
+    End,
+    /// Its first checkpoint.
+    Checkpoint,
+    /// The result of a step of a durable function. `nth` counts those with this name, from 1.
+    Call { name: String, nth: usize },
+}
+
+/// The moment between an effect and its record.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Point {
+    pub(super) execution: Execution,
+    pub(super) part: Part,
+}
+
+/// A point that a run has passed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Record {
+    pub(super) point: Point,
+    /// For a call: how many entries of the journal the function had got when it made the call.
+    pub(super) entries_before: usize,
+    /// True for `on_crash: fail`.
+    pub(super) is_once: bool,
+    pub(super) is_gate: bool,
+    /// True if the step has a `compensate`.
+    pub(super) has_compensation: bool,
+    /// The lines that the effect has removed from the observation, or added to it. Only a survey has them.
+    pub(super) changes: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The worker is lost between the effect and its record.
+    Repeat,
+    /// The step fails for good without an effect, but the run can't know that.
+    FailBefore,
+    /// The step fails for good after its effect.
+    FailAfter,
+    /// The run is cancelled after the effect, and then the step succeeds.
+    Cancel,
+}
+
+/// A fault at a point.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Strike {
+    pub(super) fault: Fault,
+    pub(super) record: Record,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 4] = [Self::Repeat, Self::FailBefore, Self::FailAfter, Self::Cancel];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Repeat => "repeat",
+            Self::FailBefore => "fail-before",
+            Self::FailAfter => "fail-after",
+            Self::Cancel => "cancel",
+        }
+    }
+}
+
+/// The name of a step in the table, without items.
+pub(super) fn row_of_step(workflow: &str, step: &StepId) -> String {
+    let step = step.undoes().unwrap_or_else(|| step.clone());
+    in_workflow(workflow, step.planned())
+}
+
+fn in_workflow(workflow: &str, step: &str) -> String {
+    if workflow.is_empty() { step.to_owned() } else { format!("{workflow}/{step}") }
+}
+
+fn numbered(name: &str, nth: usize) -> String {
+    if nth == 1 { name.to_owned() } else { format!("{name}#{nth}") }
+}
+
+impl Point {
+    pub(super) fn is_undo(&self) -> bool {
+        self.execution.step.undoes().is_some()
+    }
+
+    /// The row of the task.
+    pub(super) fn task_row(&self) -> String {
+        row_of_step(&self.execution.workflow, &self.execution.step)
+    }
+
+    /// The row in the table. An undo is in the row of what it undoes.
+    pub(super) fn row(&self) -> String {
+        let Part::Call { name, .. } = &self.part else { return self.task_row() };
+        match name.strip_prefix("undo ") {
+            Some(undone) if self.is_undo() => format!("{}({})", self.task_row(), undone.strip_prefix("begin ").unwrap_or(undone)),
+            _ if self.is_undo() => self.task_row(),
+            _ => format!("{}({name})", self.task_row()),
+        }
+    }
+
+    /// Points with the same origin are the same code, in several items, iterations or child runs.
+    pub(super) fn origin(&self) -> (String, Part) {
+        let part = match &self.part {
+            Part::Call { name, .. } => Part::Call { name: name.clone(), nth: 1 },
+            other => other.clone(),
+        };
+        (in_workflow(&self.execution.workflow, self.execution.step.planned()), part)
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Execution { workflow, step, nth } = &self.execution;
+        f.write_str(&numbered(&in_workflow(workflow, step.as_str()), *nth))?;
+        match &self.part {
+            Part::End => Ok(()),
+            Part::Checkpoint => write!(f, "({CHECKPOINT})"),
+            Part::Call { name, nth } => write!(f, "({})", numbered(name, *nth)),
+        }
+    }
+}
+
+impl fmt::Display for Strike {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.fault.name(), self.record.point)
+    }
+}

@@ -1,0 +1,475 @@
+//! Sees all messages between the node and its workers during one run, and causes faults by changing them. It does no I/O.
+//!
+//! A fault replaces the outcome of an attempt, so nothing waits for a lease. If the attempt still runs, its worker is told
+//! that the lease is lost.
+//!
+//! In a *survey*, one attempt runs at a time, and each record waits until the test systems were observed. That shows what
+//! each step changes.
+//!
+//! Invariants:
+//! - The messages of a worker reach the node in their order.
+//! - No step with `on_crash: fail` is executed more often than in the clean run.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::{Duration, Instant, SystemTime},
+};
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorus_engine::{BuiltIn, StepId};
+use quorus_proto::{
+    peer::{Relayed, relayed},
+    v1::{
+        self, task_outcome::Result as Ending, task_suspended::Time, work_request::Message as Request, work_response::Message as Response,
+    },
+};
+
+use super::{
+    point::{Execution, Fault, Part, Point, Record, Strike},
+    shorten::{FAILURE_TYPE, SECOND},
+};
+
+/// In a survey, a task waits at most this long for the others, because these may wait for it.
+const TURN_WITHIN: Duration = Duration::from_secs(10);
+/// A cancellation does not reach every attempt, for example not one in `finally`.
+const CANCELLED_WITHIN: Duration = Duration::from_secs(5);
+
+/// What the relay does in a run.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Orders {
+    /// The id of the run.
+    pub(super) run_id: String,
+    pub(super) is_survey: bool,
+    /// Each happens once.
+    pub(super) strikes: Vec<Strike>,
+    /// The records of the clean run.
+    pub(super) clean: Vec<Record>,
+    pub(super) max_wait: Duration,
+}
+
+/// What the relay waits for. Meanwhile it holds the messages of workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wish {
+    Observation,
+    Cancellation,
+}
+
+#[derive(Default)]
+pub(super) struct Relay {
+    /// Strikes that have happened are removed.
+    pub(super) orders: Orders,
+    pub(super) records: Vec<Record>,
+    /// True if a step with `on_crash: fail` was kept from being executed again.
+    pub(super) has_refused: bool,
+    /// The ids of runs and the idempotency keys, each with a text that is the same in all runs.
+    pub(super) ids: BTreeMap<String, String>,
+    pub(super) outbox: Vec<Relayed>,
+    /// By idempotency key.
+    tasks: BTreeMap<String, Task>,
+    /// The key of each attempt that a worker executes, by lease.
+    attempts: BTreeMap<Bytes, String>,
+    /// The attempts that the relay has ended, by lease.
+    ended: BTreeMap<Bytes, Ended>,
+    /// The tasks of a survey that wait for their turn, each with the end of that wait.
+    turns: VecDeque<(Instant, Delivery)>,
+    pause: Option<Pause>,
+    held: VecDeque<(u64, Request)>,
+    /// The parts of a task that have come so far, by session.
+    parts: BTreeMap<u64, Vec<Bytes>>,
+}
+
+/// What is known of an execution, over all its attempts.
+struct Task {
+    /// The record of its end. It collects the changes for the next record.
+    end: Record,
+    fails_on_crash: bool,
+    is_builtin: bool,
+    /// The name of each entry in the journal. Empty for those that are no effect.
+    journal: Vec<String>,
+    has_checkpoint: bool,
+    is_repeated: bool,
+    /// True if the drill has made it fail. No later attempt may begin.
+    has_failed: bool,
+}
+
+struct Delivery {
+    session: u64,
+    task: v1::Task,
+    /// The length of its parts, if it has come in parts.
+    part_bytes: Option<usize>,
+}
+
+struct Ended {
+    ending: Ending,
+    /// The ending is sent when this heartbeat is answered, so that the entries in it are stored first.
+    after_heartbeat: Option<u64>,
+}
+
+enum Pause {
+    /// The first held message waits for an observation.
+    Observation,
+    /// This message goes on when the attempt was told to stop.
+    Cancellation { message: (u64, Request), lease: Bytes, until: Option<Instant> },
+}
+
+impl Relay {
+    pub(super) fn new(orders: Orders) -> Self {
+        Self { ids: BTreeMap::from([(orders.run_id.clone(), "<run>".to_owned())]), orders, ..Self::default() }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.attempts.is_empty() && self.turns.is_empty()
+    }
+
+    pub(super) fn wish(&self) -> Option<Wish> {
+        match self.pause.as_ref()? {
+            Pause::Observation => Some(Wish::Observation),
+            Pause::Cancellation { until, .. } => until.is_none().then_some(Wish::Cancellation),
+        }
+    }
+
+    /// The observation has these changes. They count for all attempts that run.
+    pub(super) fn observed(&mut self, changes: &[String], now: Instant) {
+        for key in self.attempts.values() {
+            self.tasks
+                .get_mut(key)
+                .filter(|task| !task.end.is_gate)
+                .into_iter()
+                .for_each(|task| task.end.changes.extend_from_slice(changes));
+        }
+        self.pause = None;
+        if let Some((session, request)) = self.held.pop_front() {
+            self.pass(session, request);
+        }
+        self.tick(now);
+    }
+
+    /// The cancellation of the run was accepted.
+    pub(super) fn cancelled(&mut self, now: Instant) {
+        if let Some(Pause::Cancellation { until, .. }) = &mut self.pause {
+            *until = Some(now + CANCELLED_WITHIN);
+        }
+    }
+
+    /// Causes no more faults, and holds nothing. Returns the strikes that have not happened.
+    pub(super) fn finish(&mut self, now: Instant) -> Vec<Strike> {
+        self.orders.is_survey = false;
+        let left = std::mem::take(&mut self.orders.strikes);
+        self.resume();
+        self.tick(now);
+        left
+    }
+
+    pub(super) fn receive(&mut self, Relayed { session, message }: Relayed, now: Instant) {
+        match message {
+            Some(relayed::Message::Request(request)) => self.held.extend(request.message.map(|request| (session, request))),
+            Some(relayed::Message::Response(v1::WorkResponse { message: Some(response) })) => self.respond(session, response, now),
+            _ => {}
+        }
+        self.tick(now);
+    }
+
+    /// Passes on what need not wait any longer.
+    pub(super) fn tick(&mut self, now: Instant) {
+        if matches!(self.pause, Some(Pause::Cancellation { until: Some(until), .. }) if until <= now) {
+            self.resume();
+        }
+        while self.pause.is_none() {
+            if self.orders.is_survey && self.held.front().is_some_and(|(_, request)| self.has_record(request)) {
+                self.pause = Some(Pause::Observation);
+            } else if let Some((session, request)) = self.held.pop_front() {
+                self.pass(session, request);
+            } else {
+                break;
+            }
+        }
+        while let Some(next) = self.next_turn(now)
+            && let Some((_, delivery)) = self.turns.remove(next)
+        {
+            self.deliver(delivery);
+        }
+    }
+
+    fn next_turn(&self, now: Instant) -> Option<usize> {
+        let is_busy = self.orders.is_survey && self.attempts.values().any(|key| self.tasks.get(key).is_some_and(|task| !task.end.is_gate));
+        self.turns.iter().position(|(until, _)| !is_busy || *until <= now)
+    }
+
+    fn resume(&mut self) {
+        if let Some(Pause::Cancellation { message: (session, request), .. }) = self.pause.take() {
+            self.send_to_node(session, request);
+        }
+    }
+
+    /// True if the message says that an effect has happened.
+    fn has_record(&self, request: &Request) -> bool {
+        let task = |lease: &Bytes| self.attempts.get(lease).and_then(|key| self.tasks.get(key));
+        match request {
+            Request::Outcome(outcome) => task(&outcome.lease).is_some(),
+            Request::Heartbeat(heartbeat) => heartbeat.progress.iter().any(|progress| {
+                let length = progress.journal.as_ref().map_or(0, |append| append.offset as usize + append.entries.len());
+                task(&progress.lease).is_some_and(|task| length > task.journal.len())
+            }),
+            _ => false,
+        }
+    }
+
+    /// Handles a message of the node.
+    fn respond(&mut self, session: u64, mut response: Response, now: Instant) {
+        match &mut response {
+            Response::Task(task) => return self.arrive(Delivery { session, task: std::mem::take(task), part_bytes: None }, now),
+            Response::TaskPart(part) => {
+                self.parts.entry(session).or_default().push(part.data.clone());
+                if part.last
+                    && let Some(parts) = self.parts.remove(&session)
+                    && let Ok(task) = v1::Task::decode(parts.concat().as_slice())
+                {
+                    self.arrive(Delivery { session, task, part_bytes: parts.first().map(Bytes::len) }, now);
+                }
+                return;
+            }
+            Response::HeartbeatAck(ack) => {
+                self.attempts.retain(|lease, _| !ack.lost.contains(lease));
+                ack.lost.extend(ack.renewed.extract_if(.., |lease| self.ended.contains_key(lease)));
+                for lease in &ack.lost {
+                    if self.ended.get_mut(lease).and_then(|ended| ended.after_heartbeat.take_if(|id| *id <= ack.id)).is_some() {
+                        self.send_ending(session, lease);
+                    }
+                }
+            }
+            // The worker gives back a task that it never had.
+            Response::Cancel(cancel) => self.turns.retain(|(_, delivery)| delivery.task.lease != cancel.lease),
+            _ => {}
+        }
+        let is_awaited = matches!((&response, &self.pause), (Response::Cancel(cancel), Some(Pause::Cancellation { lease, .. })) if cancel.lease == *lease);
+        self.send_to_worker(session, response);
+        if is_awaited {
+            self.resume();
+        }
+    }
+
+    fn arrive(&mut self, mut delivery: Delivery, now: Instant) {
+        let (session, given) = (delivery.session, &mut delivery.task);
+        if self.ended.contains_key(&given.lease) {
+            return self.send_ending(session, &given.lease);
+        }
+        if !self.tasks.contains_key(&given.idempotency_key) {
+            self.note(given);
+        }
+        let Some(task) = self.tasks.get_mut(&given.idempotency_key) else { return };
+        task.journal = given.journal.iter().map(|entry| effect_of(entry).to_owned()).collect();
+        // After the loss of a worker, the node would say the same.
+        given.in_doubt |= task.is_repeated;
+        let execution = &task.end.point.execution;
+        let of_step =
+            |record: &&Record| (&record.point.execution.workflow, &record.point.execution.step) == (&execution.workflow, &execution.step);
+        let allowed = self.orders.clean.iter().filter(of_step).map(|record| record.point.execution.nth).max();
+        let is_refused = task.end.is_once && allowed.is_some_and(|allowed| execution.nth > allowed);
+        self.has_refused |= is_refused;
+        if is_refused || task.has_failed || task.fails_now(&mut self.orders.strikes) {
+            self.ended.insert(given.lease.clone(), Ended { ending: task.failure(), after_heartbeat: None });
+            return self.send_ending(session, &given.lease);
+        }
+        // The time of a turn counts for the timeouts of the attempt.
+        let timeouts = [given.attempt_timeout_ms, given.heartbeat_timeout_ms].into_iter().filter(|ms| *ms > 0);
+        let patience = timeouts.map(|ms| Duration::from_millis(ms / 2)).fold(TURN_WITHIN, Duration::min);
+        let waits = !task.end.is_gate && !self.attempts.contains_key(&given.lease);
+        self.turns.push_back((if waits { now + patience } else { now }, delivery));
+    }
+
+    /// Notes the first attempt of an execution.
+    fn note(&mut self, given: &v1::Task) {
+        let workflow = if given.run_id == self.orders.run_id { String::new() } else { given.workflow.clone() };
+        let step = StepId::from(given.step.as_str());
+        let earlier = self.tasks.values().map(|task| &task.end.point.execution);
+        let nth = 1 + earlier.filter(|other| other.workflow == workflow && other.step == step).count();
+        let is_http_once = || {
+            let request = given.input.as_ref().and_then(|input| serde_json::from_slice::<serde_json::Value>(&input.data).ok());
+            request.is_some_and(|request| request["on_crash"] == "fail")
+        };
+        let end = Record {
+            point: Point { execution: Execution { workflow, step, nth }, part: Part::End },
+            entries_before: 0,
+            is_once: given.fails_on_crash || (given.r#type == BuiltIn::Http.task_type() && is_http_once()),
+            is_gate: given.r#type == BuiltIn::Gate.task_type(),
+            has_compensation: given.has_compensation,
+            changes: Vec::new(),
+        };
+        self.ids.insert(given.idempotency_key.clone(), format!("<key of {}>", end.point.origin().0));
+        self.ids.extend([&given.run_id, &given.run_uid].map(|id| (id.clone(), "<run>".to_owned())));
+        let (fails_on_crash, is_builtin) = (given.fails_on_crash, given.queue == quorus_engine::BUILTIN_QUEUE);
+        let task =
+            Task { end, fails_on_crash, is_builtin, journal: Vec::new(), has_checkpoint: false, is_repeated: false, has_failed: false };
+        self.tasks.insert(given.idempotency_key.clone(), task);
+    }
+
+    fn deliver(&mut self, Delivery { session, task, part_bytes }: Delivery) {
+        self.attempts.insert(task.lease.clone(), task.idempotency_key.clone());
+        let Some(part_bytes) = part_bytes else { return self.send_to_worker(session, Response::Task(task)) };
+        let mut left = Bytes::from(task.encode_to_vec());
+        while !left.is_empty() {
+            let data = left.split_to(left.len().min(part_bytes));
+            self.send_to_worker(session, Response::TaskPart(v1::TaskPart { data, last: left.is_empty() }));
+        }
+    }
+
+    /// Handles a message of a worker.
+    fn pass(&mut self, session: u64, mut request: Request) {
+        let mut cancelled = None;
+        match &mut request {
+            Request::Outcome(outcome) => cancelled = self.outcome(outcome).then(|| outcome.lease.clone()),
+            Request::Heartbeat(v1::Heartbeat { id, progress, .. }) => {
+                progress.retain(|progress| !self.ended.contains_key(&progress.lease));
+                for progress in progress {
+                    if self.progress(*id, progress) {
+                        cancelled = Some(progress.lease.clone());
+                    }
+                }
+            }
+            _ => {}
+        }
+        match cancelled {
+            Some(lease) => self.pause = Some(Pause::Cancellation { message: (session, request), lease, until: None }),
+            None => self.send_to_node(session, request),
+        }
+    }
+
+    /// Returns true if the run must be cancelled before the outcome goes on.
+    fn outcome(&mut self, outcome: &mut v1::TaskOutcome) -> bool {
+        if let Some(ended) = self.ended.get(&outcome.lease) {
+            outcome.result = Some(ended.ending.clone());
+        }
+        let Some(task) = self.attempts.remove(&outcome.lease).and_then(|key| self.tasks.get_mut(&key)) else { return false };
+        if let Some(Ending::Suspended(wait)) = &mut outcome.result {
+            shorten(wait, self.orders.max_wait);
+        }
+        if !matches!(outcome.result, Some(Ending::Succeeded(_))) {
+            return false;
+        }
+        let fault = take_fault(&mut self.orders.strikes, &task.end.point);
+        match task.ending_for(fault) {
+            Some(ending) => {
+                outcome.result = Some(ending.clone());
+                self.ended.insert(outcome.lease.clone(), Ended { ending, after_heartbeat: None });
+            }
+            None => self.records.push(task.end.clone()),
+        }
+        fault == Some(Fault::Cancel)
+    }
+
+    /// Returns true if the run must be cancelled before the heartbeat goes on.
+    fn progress(&mut self, heartbeat: u64, progress: &mut v1::TaskProgress) -> bool {
+        let Some(task) = self.attempts.get(&progress.lease).and_then(|key| self.tasks.get_mut(key)) else { return false };
+        let (mut ending, mut cancels) = (None, false);
+        if progress.checkpoint.is_some() && !task.is_builtin && !std::mem::replace(&mut task.has_checkpoint, true) {
+            let record = Record { point: Point { part: Part::Checkpoint, ..task.end.point.clone() }, ..task.end.clone() };
+            ending = task.ending_for(take_fault(&mut self.orders.strikes, &record.point));
+            progress.checkpoint.take_if(|_| ending.is_some());
+            self.records.push(record);
+        }
+        if let Some(append) = &mut progress.journal {
+            let offset = append.offset as usize;
+            while ending.is_none()
+                && let Some(entry) = task.journal.len().checked_sub(offset).and_then(|at| append.entries.get(at))
+            {
+                let name = effect_of(entry).to_owned();
+                if !name.is_empty() {
+                    let nth = 1 + task.journal.iter().filter(|other| **other == name).count();
+                    let point = Point { part: Part::Call { name: name.clone(), nth }, ..task.end.point.clone() };
+                    let fault = take_fault(&mut self.orders.strikes, &point);
+                    cancels |= fault == Some(Fault::Cancel);
+                    ending = task.ending_for(fault);
+                    if ending.is_some() {
+                        break;
+                    }
+                    let changes = std::mem::take(&mut task.end.changes);
+                    self.records.push(Record { point, entries_before: entry.after as usize, changes, ..task.end.clone() });
+                }
+                task.journal.push(name);
+                ending = task.fails_now(&mut self.orders.strikes).then(|| task.failure());
+            }
+            if ending.is_some() {
+                append.entries.truncate(task.journal.len().saturating_sub(offset));
+                progress.journal.take_if(|append| append.entries.is_empty());
+            }
+        }
+        if let Some(ending) = ending {
+            self.attempts.remove(&progress.lease);
+            self.ended.insert(progress.lease.clone(), Ended { ending, after_heartbeat: Some(heartbeat) });
+        }
+        cancels
+    }
+
+    fn send_ending(&mut self, session: u64, lease: &Bytes) {
+        let result = self.ended.get(lease).map(|ended| ended.ending.clone());
+        self.send_to_node(session, Request::Outcome(v1::TaskOutcome { lease: lease.clone(), result, ..Default::default() }));
+    }
+
+    fn send_to_node(&mut self, session: u64, request: Request) {
+        self.outbox.push(Relayed { session, message: Some(relayed::Message::Request(v1::WorkRequest { message: Some(request) })) });
+    }
+
+    fn send_to_worker(&mut self, session: u64, response: Response) {
+        self.outbox.push(Relayed { session, message: Some(relayed::Message::Response(v1::WorkResponse { message: Some(response) })) });
+    }
+}
+
+impl Task {
+    /// The ending that replaces a record. `None` if the record is kept.
+    fn ending_for(&mut self, fault: Option<Fault>) -> Option<Ending> {
+        match fault? {
+            Fault::Repeat => {
+                self.is_repeated = true;
+                Some(Ending::Released(v1::TaskReleased::default()))
+            }
+            Fault::FailAfter => Some(self.failure()),
+            Fault::FailBefore | Fault::Cancel => None,
+        }
+    }
+
+    /// An ending after which the step has failed for good, and is in doubt.
+    fn failure(&mut self) -> Ending {
+        let non_retryable = std::mem::replace(&mut self.has_failed, true) || self.end.is_once;
+        if self.fails_on_crash {
+            // After a failure that the task reports itself, a `retry` around it would execute it again.
+            return Ending::Released(v1::TaskReleased::default());
+        }
+        let (kind, message) = (FAILURE_TYPE.to_owned(), "the drill has made this step fail".to_owned());
+        Ending::Failed(v1::Failure { r#type: kind, message, non_retryable, ..Default::default() })
+    }
+
+    /// True if the next thing that the task does is an effect before which it must fail. That strike is removed.
+    fn fails_now(&self, strikes: &mut Vec<Strike>) -> bool {
+        let is_due = |Strike { fault, record }: &mut Strike| {
+            *fault == Fault::FailBefore && record.point.execution == self.end.point.execution && record.entries_before <= self.journal.len()
+        };
+        strikes.extract_if(.., is_due).count() > 0
+    }
+}
+
+/// Removes the strike for the moment after the effect of a point.
+fn take_fault(strikes: &mut Vec<Strike>, point: &Point) -> Option<Fault> {
+    let at = strikes.iter().position(|strike| strike.fault != Fault::FailBefore && strike.record.point == *point)?;
+    Some(strikes.remove(at).fault)
+}
+
+/// The name of a step that has succeeded. Empty for other entries, and for those of `add_undo`.
+fn effect_of(entry: &v1::JournalEntry) -> &str {
+    let adds_undo = !entry.undo.is_empty() && entry.name.starts_with("begin ");
+    if entry.kind() == v1::JournalKind::Step && entry.failure.is_none() && !adds_undo { &entry.name } else { "" }
+}
+
+fn shorten(wait: &mut v1::TaskSuspended, max: Duration) {
+    let max = if wait.signals.is_empty() { max } else { max.max(SECOND) };
+    let time = match wait.time {
+        Some(Time::ForMs(ms)) => Duration::from_millis(ms),
+        Some(Time::Until(until)) => {
+            SystemTime::try_from(until).ok().and_then(|until| until.duration_since(SystemTime::now()).ok()).unwrap_or_default()
+        }
+        None => return,
+    };
+    if time > max {
+        wait.time = Some(Time::ForMs(max.as_millis().try_into().unwrap_or(u64::MAX)));
+    }
+}
