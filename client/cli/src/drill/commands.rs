@@ -3,6 +3,7 @@
 //! Invariant: a command and all that it starts end with this process, however that ends.
 
 use std::{
+    ffi::OsString,
     fmt::Write as _,
     fs::File,
     io::{self, Read as _, Seek as _},
@@ -76,13 +77,13 @@ impl Group {
 pub(super) struct Workers(Vec<(String, Group)>);
 
 impl Workers {
-    pub(super) fn start(&mut self, commands: &[String], endpoint: &str, namespace: &str) -> Result<(), Failure> {
+    pub(super) fn start(&mut self, commands: &[String], variables: &[(&str, OsString)]) -> Result<(), Failure> {
         for command in commands {
             let group = Group::start(command, true, |shell| {
                 for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name) && name != KEPT_FOR_WORKERS) {
                     shell.env_remove(name);
                 }
-                shell.env("QUORUS_ENDPOINTS", endpoint).env("QUORUS_NAMESPACE", namespace);
+                shell.envs(variables.iter().cloned());
             });
             self.0.push((command.clone(), group.map_err(|error| Failure::error(format!("can't start `{command}`: {error}")))?));
         }

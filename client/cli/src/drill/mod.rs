@@ -89,7 +89,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         for resource in &setup.resources {
             resource.apply(&client, false).await.map_err(|failure| failure.within(resource.source()))?;
         }
-        workers.start(&settings.workers, &local.endpoint, &setup.workflow.namespace)?;
+        workers.start(&settings.workers, &local.variables(&local_args, &setup))?;
         let request = v1::StartRunRequest { workflow: setup.workflow.name.clone(), input, ..Default::default() };
         let runner = Runner { client: &client, link, request, answers, settings: &settings, globals };
         let sequence = Sequence { runner, systems: &mut systems, results: &mut results, steps: &steps };

@@ -110,7 +110,7 @@ enum Pause {
     /// The first held message waits for an observation.
     Observation,
     /// This message goes on when the attempt was told to stop.
-    Cancellation { message: (u64, Request), lease: Bytes, until: Option<Instant> },
+    Cancellation { session: u64, request: Box<Request>, lease: Bytes, until: Option<Instant> },
 }
 
 impl Relay {
@@ -197,8 +197,8 @@ impl Relay {
     }
 
     fn resume(&mut self) {
-        if let Some(Pause::Cancellation { message: (session, request), .. }) = self.pause.take() {
-            self.send_to_node(session, request);
+        if let Some(Pause::Cancellation { session, request, .. }) = self.pause.take() {
+            self.send_to_node(session, *request);
         }
     }
 
@@ -330,7 +330,7 @@ impl Relay {
             _ => {}
         }
         match cancelled {
-            Some(lease) => self.pause = Some(Pause::Cancellation { message: (session, request), lease, until: None }),
+            Some(lease) => self.pause = Some(Pause::Cancellation { session, request: Box::new(request), lease, until: None }),
             None => self.send_to_node(session, request),
         }
     }

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     fs::File,
     io::{self, Read as _, Seek as _},
     path::{Path, PathBuf},
@@ -138,11 +138,19 @@ impl Local {
         }
         worker.args(queues.iter().map(|queue| format!("--queue={queue}")));
         worker.args(labels.iter().map(|(name, value)| format!("--label={name}={value}")));
-        // Commands inherit these. So one that calls `quorus` reaches this node, and no context is read.
-        worker.env("QUORUS_ENDPOINTS", &self.endpoint).env("QUORUS_NAMESPACE", &setup.workflow.namespace);
-        worker.env(files::VARIABLE, &self.storage);
+        worker.envs(self.variables(args, setup));
         self.children.push(worker.spawn().map_err(|error| Failure::error(format!("can't start a worker: {error}")))?);
         Ok(())
+    }
+
+    /// The settings of a worker. Its commands inherit them. So one that calls `quorus` reaches this node, and no context is read.
+    pub(crate) fn variables(&self, args: &LocalArgs, setup: &Setup) -> Vec<(&'static str, OsString)> {
+        let of_node = [
+            ("QUORUS_ENDPOINTS", self.endpoint.clone().into()),
+            ("QUORUS_NAMESPACE", setup.workflow.namespace.clone().into()),
+            (files::VARIABLE, self.storage.clone().into()),
+        ];
+        of_node.into_iter().chain(args.secrets_dir.iter().map(|folder| ("QUORUS_SECRETS_DIR", folder.into()))).collect()
     }
 
     /// Starts workers for the tasks with computed queues or selectors that wait for one.

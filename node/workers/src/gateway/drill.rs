@@ -44,8 +44,10 @@ impl Drill {
             {
                 match message {
                     Some(Message::Request(WorkRequest { message: Some(message) })) => deliver(session, message),
-                    // The worker may have left.
-                    Some(Message::Response(response)) => drop(workers.lock().get(&session).map(|worker| worker.send(Ok(response)))),
+                    Some(Message::Response(response)) => {
+                        // The worker may have left.
+                        workers.lock().get(&session).and_then(|worker| worker.send(Ok(response)).ok());
+                    }
                     _ => {}
                 }
             }
