@@ -21,12 +21,12 @@ spec:
             http: {method: POST, url: "${input.api}/${input.service}/sets/green", body: {version: "${input.version}"}, allow_private: true}
             retry: {max_attempts: 3, initial_interval: 10s, jitter: none}
             compensate:
-              http: {method: DELETE, url: "${input.api}/${input.service}/sets/green", allow_private: true}
+              http: {method: DELETE, url: "${input.api}/${input.service}/sets/green", expect: [2xx, 404], allow_private: true}
           - id: replicate
             needs: [provision]
             http: {method: POST, url: "${input.api}/${input.service}/replication", body: {from: blue, to: green}, allow_private: true}
             compensate:
-              http: {method: DELETE, url: "${input.api}/${input.service}/replication", allow_private: true}
+              http: {method: DELETE, url: "${input.api}/${input.service}/replication", expect: [2xx, 404], allow_private: true}
           - id: in_sync
             needs: [replicate]
             gate:
@@ -56,7 +56,7 @@ spec:
     - id: retire
       needs: [soak]
       point_of_no_return: true
-      http: {method: DELETE, url: "${input.api}/${input.service}/sets/blue", allow_private: true}
+      http: {method: DELETE, url: "${input.api}/${input.service}/sets/blue", expect: [2xx, 404], allow_private: true}
       retry: {max_attempts: 5, initial_interval: 30s, jitter: none}
   on_attention:
     - id: page

@@ -37,3 +37,11 @@ tests:
       status: failed
       compensations: [shift, start]
       takes: {at_least: 30m}
+  - name: a promotion that fails waits for a person
+    input: *input
+    steps:
+      compare: {samples: [{baseline: 0.01, canary: 0.011}]}
+      promote: fail
+    expect:
+      status: needs_attention
+      compensations: []

@@ -17,7 +17,7 @@ spec:
     - id: start
       http: {method: POST, url: "${input.api}/services/${input.service}/canary", body: {version: "${input.version}"}}
       compensate:
-        http: {method: DELETE, url: "${input.api}/services/${input.service}/canary"}
+        http: {method: DELETE, url: "${input.api}/services/${input.service}/canary", expect: [2xx, 404]}   # 404: there is none to remove
     - id: rollout
       needs: [start]
       group:
@@ -46,5 +46,6 @@ spec:
             timeout: 30m
     - id: promote
       needs: [rollout]
+      point_of_no_return: true   # removing the canary would not bring the old version back
       http: {method: POST, url: "${input.api}/services/${input.service}/promote", body: {version: "${input.version}"}}
   output: {service: "${input.service}", version: "${input.version}"}

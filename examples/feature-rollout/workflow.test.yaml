@@ -21,3 +21,10 @@ tests:
       "stages[1].stage:guard": {samples: [0.001, 0.03, 0.001]}
     expect:
       status: succeeded
+  - name: a feature that may be permanent is not switched off
+    input: *input
+    steps:
+      cleanup: fail
+    expect:
+      status: needs_attention
+      compensations: []

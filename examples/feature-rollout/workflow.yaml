@@ -36,5 +36,6 @@ spec:
                   wait: {for: "${input.soak}"}
     - id: cleanup
       needs: [stages]
+      point_of_no_return: true   # a permanent feature can't be turned off
       http: {method: POST, url: "${input.api}/features/${input.feature}/permanent"}
   output: {feature: "${input.feature}", stages: "${steps.stages.output.succeeded}"}

@@ -11,7 +11,7 @@ spec:
     - id: apply
       http: {method: POST, url: "${input.api}/${input.cloud}/deployments", body: {version: "${input.version}"}}
       compensate:
-        http: {method: DELETE, url: "${input.api}/${input.cloud}/deployments/${input.version}"}
+        http: {method: DELETE, url: "${input.api}/${input.cloud}/deployments/${input.version}", expect: [2xx, 404]}
     - id: healthy
       needs: [apply]
       http: {url: "${input.api}/${input.cloud}/health"}

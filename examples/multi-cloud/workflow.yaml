@@ -29,5 +29,5 @@ spec:
       needs: [others]
       http: {method: PUT, url: "${input.api}/dns", body: {version: "${input.version}"}}
       compensate:
-        http: {method: DELETE, url: "${input.api}/dns/${input.version}"}
+        http: {method: DELETE, url: "${input.api}/dns/${input.version}", expect: [2xx, 404]}
   output: {version: "${input.version}", clouds: "${1 + steps.others.output.succeeded}"}

@@ -2,8 +2,8 @@
 api_version: quorus/v1
 kind: Stub
 routes:
+  - {method: GET, path: "/services/{name}", responses: [{body: {version: "1.3.0"}}]}
   - {method: POST, path: "/services/{name}/deploy", responses: [{body: {deployed: true}}]}
-  - {method: POST, path: "/services/{name}/rollback", responses: [{body: {rolled_back: true}}]}
   - {method: GET, path: /services/orders/health, responses: [{status: 503}]}
   - {method: GET, path: "/services/{name}/health", responses: [{body: {ok: true}}]}
   - {method: POST, path: /notifications, responses: [{status: 202}]}

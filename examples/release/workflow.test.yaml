@@ -5,6 +5,7 @@ tests:
     input: &input {version: "1.4.0", environment: production, database: shop.db, api: "https://api.example.org", services: [accounts, orders]}
     steps:
       migrate: [{after: 5s, fail: ExitCode}, {after: 20s, succeed: {exit_code: 0}}]
+      before: &before {succeed: {status: 200, body: {version: "1.3.0"}}}
       deploy: {after: 30s, succeed: {status: 200}}
     actions:
       - {approve: {step: sign_off, by: ann, roles: [release_managers], reason: looks good}}
@@ -13,8 +14,10 @@ tests:
       attempts:
         - migrate
         - migrate
+        - "services[0].before"
         - "services[0].deploy"
         - "services[0].smoke"
+        - "services[1].before"
         - "services[1].deploy"
         - "services[1].smoke"
         - notify
@@ -24,6 +27,7 @@ tests:
   - name: a service that does not come up takes everything back
     input: {<<: *input, environment: staging, services: [accounts, orders, payments]}
     steps:
+      before: *before
       "services[1].smoke": {fail: {type: QuorusHttpStatus, message: "503", nothing_done: true}}
     expect:
       status: failed

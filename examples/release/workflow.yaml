@@ -46,10 +46,14 @@ spec:
         in: "${input.services}"
         max_parallel: 1
         steps:
+          - id: before
+            http: {url: "${input.api}/services/${item}"}
           - id: deploy
+            needs: [before]
             http: {method: POST, url: "${input.api}/services/${item}/deploy", body: {version: "${input.version}"}}
+            # This also runs if the deployment failed without an effect. So it names the version, instead of going one back.
             compensate:
-              http: {method: POST, url: "${input.api}/services/${item}/rollback"}
+              http: {method: POST, url: "${input.api}/services/${item}/deploy", body: {version: "${steps.before.output.body.version}"}}
           - id: smoke
             needs: [deploy]
             http: {url: "${input.api}/services/${item}/health"}

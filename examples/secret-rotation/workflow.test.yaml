@@ -27,6 +27,13 @@ tests:
       status: failed
       steps: {"consumers[1].verify": {status: failed, attempts: 4}, revoke: cancelled}
       compensations: ["consumers[1].switch_over", "consumers[0].switch_over", create]
+  - name: a new version is deleted even if the vault's answer was lost
+    input: *input
+    steps:
+      create: fail
+    expect:
+      status: failed
+      compensations: [create]
   - name: an old version in use is kept
     input: *input
     steps:

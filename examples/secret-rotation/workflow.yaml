@@ -19,11 +19,11 @@ spec:
       description: The vault answers with the new and the previous version.
       http:
         method: POST
-        url: "${input.vault}/credentials/${input.credential}/versions"
+        url: &new "${input.vault}/credentials/${input.credential}/versions?label=${run.uid}"
         headers: &token {authorization: "Bearer ${secrets.vault_token}"}
+      # If the answer was lost, the step has no output. So the label finds the new version, and 404 means that there is none.
       compensate:
-        if: "has(self.output.body)"
-        http: {method: DELETE, url: "${input.vault}/credentials/${input.credential}/versions/${self.output.body.version}", headers: *token}
+        http: {method: DELETE, url: *new, headers: *token, expect: [2xx, 404]}
     - id: consumers
       needs: [create]
       for_each:
@@ -49,5 +49,5 @@ spec:
       needs: [old]
       if: "steps.old.output.body.recent_uses == 0"
       point_of_no_return: true
-      http: {method: DELETE, url: *old, headers: *token}
+      http: {method: DELETE, url: *old, headers: *token, expect: [2xx, 404]}   # a second attempt gets 404
   output: {version: "${steps.create.output.body.version}", revoked: "${steps.revoke.status == 'succeeded'}"}

@@ -29,8 +29,8 @@ async fn a_release_migrates_the_schema_and_undoes_only_its_own_migration() {
     bad.assert_changes(&[
         r#"POST /services/accounts/deploy {"version":"1.4.0"}"#,
         r#"POST /services/orders/deploy {"version":"1.4.0"}"#,
-        "POST /services/orders/rollback",
-        "POST /services/accounts/rollback",
+        r#"POST /services/orders/deploy {"version":"1.3.0"}"#,
+        r#"POST /services/accounts/deploy {"version":"1.3.0"}"#,
         r#"POST /notifications {"status":"failed","version":"1.4.0"}"#,
     ])
     .await;

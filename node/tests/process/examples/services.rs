@@ -153,7 +153,7 @@ fn bad_cases() -> Vec<Case> {
                 r#"PUT /consumers/reports {"version":8}"#,
                 r#"PUT /consumers/reports {"version":7}"#,
                 r#"PUT /consumers/orders {"version":7}"#,
-                "DELETE /credentials/users-db/versions/8",
+                "DELETE /credentials/users-db/versions",
             ],
         },
         Case { example: "autoscale-warmup", input: json!({}), end: End::Undone("QuorusGateFailed"), changes: WARMED_UP_AND_DOWN },
