@@ -31,6 +31,14 @@ tests:
       status: failed
       compensations: [staging]
       steps: {publish: cancelled}
+  - name: a publication that fails keeps the staged rows, and waits for a person
+    input_file: input.json
+    steps:
+      <<: *commands
+      publish: fail
+    expect:
+      status: needs_attention
+      compensations: []
   - name: a lost worker is not a failure
     input_file: input.json
     steps:

@@ -27,14 +27,14 @@ spec:
   steps:
     - id: staging
       task: {type: exec}
-      with:
+      with: &empty
         stdin: |
           CREATE TABLE IF NOT EXISTS sales (day TEXT, region TEXT, product TEXT, cents INTEGER);
           CREATE TABLE IF NOT EXISTS staging (day TEXT, region TEXT, product TEXT, cents INTEGER);
           DELETE FROM staging WHERE day = '${input.day}';
       compensate:
         task: {type: exec}
-        with: {stdin: "DELETE FROM staging WHERE day = '${input.day}';"}
+        with: *empty   # also works if the step failed before it made the tables
     - id: partitions
       needs: [staging]
       for_each:
@@ -80,6 +80,7 @@ spec:
     - id: publish
       description: Moves the staged partitions in one transaction.
       needs: [partitions]
+      point_of_no_return: true   # the rows that it replaces are gone
       task: {type: exec}
       with:
         stdin: |
