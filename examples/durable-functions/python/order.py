@@ -10,7 +10,7 @@ worker = quorus.Worker()
 ledger: list[str] = []
 """Stands for the services of a shop."""
 effects: set[str] = set()
-"""The reservations and payments that these services know."""
+"""The reservations, payments and parcels that these services know."""
 
 
 @dataclass
@@ -22,11 +22,17 @@ class Order:
     cents: int
 
 
+def once(effect: str, entry: str) -> str:
+    """Do nothing if the effect is known already. A step is called again if its worker dies before the record."""
+    if effect not in effects:
+        effects.add(effect)
+        ledger.append(entry)
+    return effect
+
+
 def reserve(order: Order) -> str:
     """Take the item from the stock."""
-    ledger.append(f"reserved {order.item}")
-    effects.add(f"reservation-{order.id}")
-    return f"reservation-{order.id}"
+    return once(f"reservation-{order.id}", f"reserved {order.item}")
 
 
 def release(reservation: str, order: Order) -> None:
@@ -40,9 +46,7 @@ def charge(cents: int, key: str) -> str:
     """Charge the card. With the key, a bank recognises a repeated request."""
     if cents > 100_000:
         raise quorus.TaskError("CardDeclined", "over the limit", retryable=False)
-    ledger.append(f"charged {cents}")
-    effects.add(f"payment-{key}")
-    return f"payment-{key}"
+    return once(f"payment-{key}", f"charged {cents}")
 
 
 def refund(payment: str) -> None:
@@ -54,11 +58,17 @@ def refund(payment: str) -> None:
 
 def ship(reservation: str) -> str:
     """Send the parcel."""
-    ledger.append(f"shipped {reservation}")
-    return f"parcel for {reservation}"
+    return once(f"parcel for {reservation}", f"shipped {reservation}")
 
 
-@worker.task("order", undo=[release, refund])
+def recall(parcel: str) -> None:
+    """Call the parcel back, if it was sent."""
+    if parcel in effects:
+        effects.remove(parcel)
+        ledger.append(f"recalled {parcel}")
+
+
+@worker.task("order", undo=[release, refund, recall])
 def place_order(order: Order, ctx: quorus.Context) -> str:
     """Reserve and charge, give the customer an hour to cancel, and ship."""
     ctx.add_undo("reserve", release, f"reservation-{order.id}")
@@ -67,6 +77,7 @@ def place_order(order: Order, ctx: quorus.Context) -> str:
     ctx.step("charge", charge, order.cents, key=order.id)
     ctx.publish("status", "paid")
     ctx.wait(timedelta(hours=1))
+    ctx.add_undo("ship", recall, f"parcel for {reservation}")
     parcel = ctx.step("ship", ship, reservation)
     ctx.publish("status", "shipped")
     return parcel

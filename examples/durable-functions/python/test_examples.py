@@ -3,7 +3,7 @@ from datetime import datetime, timedelta, timezone
 from quorus.testing import Send, play
 
 from agent import agent
-from order import Order, effects, ledger, place_order
+from order import Order, charge, effects, ledger, place_order
 from subscription import Plan, subscription
 
 
@@ -29,6 +29,16 @@ def test_a_cancelled_order_is_undone_in_reverse_order() -> None:
     played = play(place_order, Order("17", "lamp", 990), cancel_at=timedelta(minutes=10))
     assert (played.status, ledger[2:]) == ("cancelled", ["refunded payment-17", "released lamp"])
     assert play(place_order, Order("18", "lamp", 990), cancel_during="reserve").undone == ["begin reserve"]
+
+
+def test_a_parcel_is_recalled_before_the_refund() -> None:
+    play(place_order, Order("17", "lamp", 990), cancel_during="ship")
+    assert ledger[3:] == ["recalled parcel for reservation-17", "refunded payment-17", "released lamp"]
+
+
+def test_a_repeated_charge_does_nothing() -> None:
+    assert charge(990, key="17") == charge(990, key="17")
+    assert ledger == ["charged 990"]
 
 
 def test_a_year_of_bills_with_a_new_price_and_a_cancellation() -> None:

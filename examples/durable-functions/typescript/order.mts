@@ -15,13 +15,15 @@ export interface Shop {
   charge(cents: number, key: string): Promise<string>;
   refund(keyOfCharge: string): Promise<void>;
   ship(reservation: string, key: string): Promise<string>;
+  recall(keyOfShip: string): Promise<void>;
 }
 
 export function orderTask(shop: Shop) {
   const release = (key: string) => shop.release(key);
   const refund = (key: string) => shop.refund(key);
+  const recall = (key: string) => shop.recall(key);
 
-  return task("order", { undo: [release, refund] }, async (order: Order, ctx: Context) => {
+  return task("order", { undo: [release, refund, recall] }, async (order: Order, ctx: Context) => {
     const key = (step: string) => `${ctx.idempotencyKey}/${step}`;
     await ctx.addUndo("reserve", release, key("reserve"));
     const stock = await ctx.step("reserve", () => shop.reserve(order.item, key("reserve")));
@@ -32,6 +34,7 @@ export function orderTask(shop: Shop) {
     const packed = await ctx.receive("packed", "3d");
     if (!packed) throw new TaskError("NotPacked", "the warehouse has not answered", { retryable: false });
 
+    await ctx.addUndo("ship", recall, key("ship"));
     const parcel = await ctx.step("ship", () => shop.ship(stock, key("ship")));
     await ctx.publish("status", "shipped");
     return { receipt, parcel };

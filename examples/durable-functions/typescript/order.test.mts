@@ -21,6 +21,7 @@ async function order(options: PlayOptions, changes: Partial<Shop> = {}) {
     ship: effect("ship"),
     release: undo("release"),
     refund: undo("refund"),
+    recall: undo("recall"),
   };
   const played = await play(orderTask({ ...shop, ...changes }), { id: "17", item: "lamp", cents: 990 }, options);
   return { ...played, effects };
@@ -38,6 +39,14 @@ test("a declined card gives the stock back", async () => {
   const { failure, effects } = await order({}, { charge: () => Promise.reject(declined) });
   assert.equal(failure?.type, "CardDeclined");
   assert.deepEqual(effects, ["reserve", "release reserve-1"]);
+});
+
+test("a parcel that may have been sent is recalled", async () => {
+  const recalled: string[] = [];
+  const ship = () => Promise.reject(new TaskError("NoAnswer", "the carrier is silent", { retryable: false }));
+  const recall = async (key: string) => void recalled.push(key);
+  const { status } = await order({ signals: [{ name: "packed", at: "1d" }] }, { ship, recall });
+  assert.deepEqual([status, recalled.length], ["failed", 1]);
 });
 
 test("an order that is cancelled or never packed is undone", async () => {
