@@ -15,6 +15,9 @@ use tokio::{
     time::timeout,
 };
 
+/// What to do if a program is missing.
+const REMEDY: &str = "install the package or the archive `quorus` in the version of `quorus-tools`; in a checkout, run: make build";
+
 /// Paths of the programs under test.
 #[derive(Clone, Debug)]
 pub struct Programs {
@@ -25,20 +28,20 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// Links or copies the programs next to this one into `folder`, so that a new build can't
-    /// change them during a test.
+    /// Links or copies the [installed] programs into `folder`, so that a new build can't change them during a test.
     pub fn borrow_into(folder: &Path) -> anyhow::Result<Self> {
-        let this = std::env::current_exe().context("finding this program")?;
-        Self::borrow_from(this.parent().context("finding the folder of this program")?, folder)
+        Self::borrow(installed, folder)
     }
 
     /// Links or copies the programs from the folder `built` into `folder`.
     pub fn borrow_from(built: &Path, folder: &Path) -> anyhow::Result<Self> {
+        Self::borrow(|name| find(name, [built.to_owned()]).with_context(|| format!("{} has no {name}; {REMEDY}", built.display())), folder)
+    }
+
+    fn borrow(find: impl Fn(&str) -> anyhow::Result<PathBuf>, folder: &Path) -> anyhow::Result<Self> {
         let borrow = |name: &str| {
-            let (from, to) = (built.join(name), folder.join(name));
-            if !from.exists() {
-                bail!("{} is not built; run: cargo build --workspace --locked --bins", from.display());
-            }
+            // A hard link to a relative symbolic link would lead nowhere.
+            let (from, to) = (find(name)?.canonicalize().with_context(|| format!("finding {name}"))?, folder.join(name));
             // An earlier test in the same folder may have left an older program.
             if to.exists() {
                 std::fs::remove_file(&to).with_context(|| format!("replacing {}", to.display()))?;
@@ -47,10 +50,22 @@ impl Programs {
             if std::fs::hard_link(&from, &to).is_err() {
                 std::fs::copy(&from, &to).with_context(|| format!("copying {}", from.display()))?;
             }
-            Ok(to)
+            anyhow::Ok(to)
         };
         Ok(Self { quorusd: borrow("quorusd")?, quorus: borrow("quorus")? })
     }
+}
+
+/// The path of `quorusd` or `quorus`: beside this program, else in `PATH`.
+pub fn installed(name: &str) -> anyhow::Result<PathBuf> {
+    let this = std::env::current_exe().context("finding this program")?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = this.parent().map(Path::to_owned).into_iter().chain(std::env::split_paths(&path));
+    find(name, folders).with_context(|| format!("{name} is neither beside {} nor in PATH; {REMEDY}", this.display()))
+}
+
+fn find(name: &str, folders: impl IntoIterator<Item = PathBuf>) -> Option<PathBuf> {
+    folders.into_iter().map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
 /// A running child process.

@@ -3,11 +3,12 @@
 //! Invariants: a process that takes too long, or runs when the experiment is stopped, is asked to
 //! end. If it does not, it is killed with all its children. The captured output is limited. The
 //! name of this program always means this program, and `quorus` the client beside it, whatever
-//! `PATH` says.
+//! `PATH` says, if there is one.
 
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
 use anyhow::Context as _;
+use quorus_chaos_base::process::installed;
 use quorus_text::shell_word;
 use serde_json::{Value, json};
 use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
@@ -77,13 +78,7 @@ pub fn locate(path: &str) -> anyhow::Result<PathBuf> {
     if cfg!(test) || ![THIS, CLIENT].contains(&path) {
         return Ok(PathBuf::from(path));
     }
-    let this = std::env::current_exe().context("finding this program")?;
-    if path == THIS {
-        return Ok(this);
-    }
-    // This program may be installed without the client.
-    let beside = this.with_file_name(path);
-    Ok(if beside.is_file() { beside } else { PathBuf::from(path) })
+    if path == THIS { std::env::current_exe().context("finding this program") } else { installed(path) }
 }
 
 fn command(path: &str, arguments: &Value) -> anyhow::Result<Command> {
