@@ -17,7 +17,7 @@ use crate::{
 const DEAD_CONNECTION_US: i64 = 30_000_000;
 
 /// How long nodes may need after a fault to start, connect and elect.
-const RECOVERY_US: i64 = 15_000_000;
+pub(super) const RECOVERY_US: i64 = 15_000_000;
 
 /// How long a node may need to stop in order.
 const STOP_US: i64 = 10_000_000;

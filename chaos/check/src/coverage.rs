@@ -7,6 +7,7 @@
 //! | `faults`, `faults.on_leader`, `faults.<kind>`, `faults.<kind>.on_leader` | faults that hit work, and those of them that hit the leader of a shard |
 //! | `faults.idle`, `faults.<kind>.idle` | faults that hit no work: no attempt was open while they were in force or, for faults of workers, none of these workers. They count nowhere else |
 //! | `runs`, `runs.<status>`, `steps`, `attempts`, `attempts.<outcome>` | recorded runs, steps and attempts |
+//! | `runs.hit`, `runs.repeated`, `pause_ms` | only for a team's own runs: see [`crate::Impact`]. There, `runs.failed` includes runs that need attention, and any run in progress is work |
 //! | `executions` | attempts that workers began |
 //! | `lease_expiries` | attempts that were abandoned because their worker was lost |
 //! | `stale_completions_refused` | late outcomes that were refused |
@@ -30,6 +31,7 @@ use quorus_proto::v1::EventType;
 use quorus_sdk::LedgerEvent;
 
 use super::{
+    impact::{self, Impact},
     invariants::i14_power_loss,
     joined::{Joined, Window},
     path, standing,
@@ -89,6 +91,9 @@ impl Coverage {
         coverage.figures(joined);
         coverage.runs(joined);
         coverage.executions(joined);
+        if joined.evidence.setup.own_runs.is_some() {
+            coverage.impact(&Impact::of_joined(joined));
+        }
         coverage
     }
 
@@ -104,6 +109,17 @@ impl Coverage {
 
     fn add(&mut self, name: impl Into<String>, count: u64) {
         *self.0.entry(name.into()).or_default() += count;
+    }
+
+    fn impact(&mut self, impact: &Impact) {
+        let pause_ms = impact.pause.as_ref().map_or(0, |pause| pause.us / 1000);
+        let counts = [
+            ("runs.hit", impact.hit),
+            ("runs.failed", impact.failed.len() as u64),
+            ("runs.repeated", impact.repeated),
+            ("pause_ms", pause_ms),
+        ];
+        self.0.extend(counts.map(|(name, count)| (name.to_owned(), count)));
     }
 
     fn operations(&mut self, joined: &Joined<'_>) {
@@ -135,7 +151,11 @@ impl Coverage {
         let leases = leases(joined);
         for window in joined.windows.iter().filter(|window| window.fault.phase == FaultPhase::Installed) {
             let fault = window.fault;
-            if !leases.iter().any(|lease| lease.is_hit_by(window)) {
+            let hits_work = match joined.evidence.setup.own_runs {
+                Some(_) => joined.runs.values().any(|run| impact::is_hit(joined, run, window)),
+                None => leases.iter().any(|lease| lease.is_hit_by(window)),
+            };
+            if !hits_work {
                 self.add("faults.idle", 1);
                 self.add(format!("faults.{}.idle", fault.kind), 1);
                 continue;
@@ -274,10 +294,8 @@ struct Lease<'e> {
 
 impl Lease<'_> {
     fn is_hit_by(&self, window: &Window<'_>) -> bool {
-        // A fault without an end is a single event, such as a restart.
-        let to_us = if window.to_us == i64::MAX { window.from_us } else { window.to_us };
         let is_concerned = !window.fault.kind.starts_with("worker-") || window.fault.targets.iter().any(|target| target == self.worker);
-        is_concerned && self.from_us <= to_us && window.from_us < self.to_us
+        is_concerned && self.from_us <= window.last_us() && window.from_us < self.to_us
     }
 }
 

@@ -20,6 +20,15 @@ pub(super) struct Invariant {
     pub(super) check: fn(&super::joined::Joined<'_>, &mut Findings),
 }
 
+impl Invariant {
+    /// Runs the checker.
+    pub(super) fn judge(&self, joined: &super::joined::Joined<'_>) -> InvariantResult {
+        let mut findings = Findings::default();
+        (self.check)(joined, &mut findings);
+        findings.into_result(self, joined.evidence.setup.expects.get(self.id).copied())
+    }
+}
+
 /// The findings of one checker.
 #[derive(Debug, Default)]
 pub(super) struct Findings {

@@ -134,7 +134,7 @@ impl<'e> Joined<'e> {
         for operations in operations.values_mut() {
             operations.sort_by_key(|operation| (operation.invoked_us, operation.id));
         }
-        let (executed, windows) = (executions(&evidence.ledger), windows(&evidence.faults));
+        let (executed, windows) = (executions(&evidence.ledger, &strangers), windows(&evidence.faults));
         Self { evidence, clock, runs, uids, shards, executed, operations, windows, coverage: OnceCell::new() }
     }
 
@@ -215,6 +215,11 @@ impl<'e> Joined<'e> {
 }
 
 impl Window<'_> {
+    /// When the fault ended. One without an end is a single event, such as a restart.
+    pub(super) fn last_us(&self) -> i64 {
+        if self.to_us == i64::MAX { self.from_us } else { self.to_us }
+    }
+
     /// True if the fault was in force at some time between the two.
     pub(super) fn overlaps(&self, from_us: i64, to_us: i64) -> bool {
         self.from_us <= to_us && from_us <= self.to_us
@@ -370,8 +375,8 @@ fn steps_of(record: &RecordedRun) -> BTreeMap<&str, StepView<'_>> {
 
 /// Groups the ledger lines into executions. A second `begin` of the same attempt makes a second
 /// execution.
-fn executions(ledger: &[LedgerEntry]) -> BTreeMap<(&str, &str), Vec<Execution<'_>>> {
-    let mut lines: Vec<&LedgerEntry> = ledger.iter().collect();
+fn executions<'e>(ledger: &'e [LedgerEntry], strangers: &BTreeSet<&str>) -> BTreeMap<(&'e str, &'e str), Vec<Execution<'e>>> {
+    let mut lines: Vec<&LedgerEntry> = ledger.iter().filter(|line| !strangers.contains(line.run_uid.as_str())).collect();
     lines.sort_by_key(|line| line.mono_us);
     let mut executed: BTreeMap<(&str, &str), Vec<Execution<'_>>> = BTreeMap::new();
     for line in lines {

@@ -8,6 +8,8 @@
 //! is unknown, else `valid`. The coverage check (I18) makes it `unknown` if the experiment tested
 //! less than it promised. A checker that examined no facts never answers `valid`.
 //!
+//! Of a team's own runs only the histories are known; `own_runs` judges those. [`Impact`] counts what the faults did to runs.
+//!
 //! No fault turns an invariant off. An excuse covers one fact, names its cause, and is counted.
 //!
 //! The checkers share no code with the engine, so that a mistake in the engine can't hide itself.
@@ -18,8 +20,10 @@ mod causes;
 pub mod coverage;
 mod demand;
 mod findings;
+mod impact;
 pub mod invariants;
 mod joined;
+mod own_runs;
 mod path;
 mod predicted;
 pub mod recheck;
@@ -37,6 +41,7 @@ mod testing;
 use crate::record::Evidence;
 pub use demand::{Bound, Demand, figure_in_words};
 use findings::Findings;
+pub use impact::{Impact, Pause};
 use invariants::INVARIANTS;
 use joined::Joined;
 pub use path::in_shape;
@@ -45,14 +50,10 @@ pub use verdict::{Counterexample, InvariantResult, Results, Testimony, Verdict};
 /// Runs the checker of every invariant and derives the verdict of the whole experiment.
 pub fn judge(evidence: &Evidence) -> Results {
     let joined = Joined::new(evidence);
-    let invariants: Vec<InvariantResult> = INVARIANTS
-        .iter()
-        .map(|invariant| {
-            let mut findings = Findings::default();
-            (invariant.check)(&joined, &mut findings);
-            findings.into_result(invariant, evidence.setup.expects.get(invariant.id).copied())
-        })
-        .collect();
+    let invariants: Vec<InvariantResult> = match evidence.setup.own_runs {
+        Some(_) => own_runs::judge(&joined),
+        None => INVARIANTS.iter().map(|invariant| invariant.judge(&joined)).collect(),
+    };
     let any = |verdict: Verdict| invariants.iter().any(|result| result.verdict == verdict);
     let verdict = if any(Verdict::Violated) {
         Verdict::Violated

@@ -66,7 +66,7 @@ pub fn exit_code(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Valid | Verdict::NotApplicable => ExitCode::SUCCESS,
         Verdict::Violated | Verdict::Deviated => ExitCode::from(1),
-        Verdict::Unknown => ExitCode::from(2),
+        Verdict::Unknown | Verdict::NotChecked => ExitCode::from(2),
     }
 }
 
@@ -117,11 +117,14 @@ fn write_human(results: &Results, text: &mut String) -> std::fmt::Result {
             writeln!(text, "  {reason}")?;
         }
     }
-    let silent = results.invariants.iter().filter(|result| result.verdict == Verdict::NotApplicable);
-    let mut why: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    silent.for_each(|result| why.entry(result.reason.as_str()).or_default().push(&result.id));
-    if !why.is_empty() {
-        writeln!(text, "\nNot applicable")?;
+    for (verdict, heading) in [(Verdict::NotApplicable, "Not applicable"), (Verdict::NotChecked, "Not checked")] {
+        let mut why: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for result in results.invariants.iter().filter(|result| result.verdict == verdict) {
+            why.entry(result.reason.as_str()).or_default().push(&result.id);
+        }
+        if !why.is_empty() {
+            writeln!(text, "\n{heading}")?;
+        }
         for (reason, ids) in why {
             writeln!(text, "  {}: {reason}", ids.join(", "))?;
         }

@@ -23,6 +23,8 @@ pub enum Verdict {
     NotApplicable,
     /// Only for a whole experiment: nothing is violated, but its hypothesis did not hold after the faults.
     Deviated,
+    /// Only for an invariant: it needs evidence that a game day with a team's own runs does not have.
+    NotChecked,
 }
 
 impl Verdict {
@@ -34,6 +36,7 @@ impl Verdict {
             Self::Deviated => "DEVIATED",
             Self::Unknown => "unknown",
             Self::NotApplicable => "not applicable",
+            Self::NotChecked => "not checked",
         }
     }
 }

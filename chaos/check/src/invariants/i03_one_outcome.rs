@@ -43,14 +43,23 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             });
         }
     }
+    in_histories(joined, findings);
+    for run in joined.runs.values() {
+        for (step, view) in &run.steps {
+            for attempt in view.attempts.iter().filter(|attempt| !attempt.is_builtin() || joined.evidence.setup.simulated) {
+                as_the_worker_says(joined, run, step, attempt, findings);
+            }
+        }
+    }
+}
+
+/// The rules that need no ledger.
+pub(crate) fn in_histories(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values() {
         run_ends(joined, run, findings);
         for (step, view) in &run.steps {
             step_ends(joined, run, step, view, findings);
             attempt_ends(joined, run, step, view, findings);
-            for attempt in view.attempts.iter().filter(|attempt| !attempt.is_builtin() || joined.evidence.setup.simulated) {
-                as_the_worker_says(joined, run, step, attempt, findings);
-            }
         }
     }
 }

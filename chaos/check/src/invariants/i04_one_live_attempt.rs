@@ -28,10 +28,9 @@ use crate::{
 pub(crate) const INVARIANT: Invariant = Invariant { id: "I4", title: "leases are disjoint, tokens rise, lost workers stop", check };
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
+    in_histories(joined, findings);
     for run in joined.runs.values() {
-        tokens(joined, run, findings);
         for (step, view) in &run.steps {
-            exclusive(joined, run, step, view, findings);
             for attempt in &view.attempts {
                 in_its_time(joined, run, step, attempt, findings);
             }
@@ -42,6 +41,16 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             for execution in executions {
                 by_itself(joined, run, step, view, execution, findings);
             }
+        }
+    }
+}
+
+/// The rules that need neither a ledger nor the length of a lease.
+pub(crate) fn in_histories(joined: &Joined<'_>, findings: &mut Findings) {
+    for run in joined.runs.values() {
+        tokens(joined, run, findings);
+        for (step, view) in &run.steps {
+            exclusive(joined, run, step, view, findings);
         }
     }
 }

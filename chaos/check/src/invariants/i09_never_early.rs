@@ -47,16 +47,25 @@ pub(crate) const INVARIANT: Invariant = Invariant { id: "I9", title: "timers, re
 const RESOLUTION_US: i64 = 10_000;
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
+    in_histories(joined, findings);
     for run in joined.runs.values() {
-        run_timeout(joined, run, findings);
         of_the_future(joined, run, findings);
         for (step, view) in &run.steps {
-            fired(joined, run, step, view, findings);
-            timed_out(joined, run, step, view, findings);
             planned_timeouts(joined, run, step, view, findings);
             retries(joined, run, step, view, findings);
             outside(joined, run, step, findings);
             recorded_right(joined, run, step, view, findings);
+        }
+    }
+}
+
+/// The rules that need neither a ledger nor the experiment's clock.
+pub(crate) fn in_histories(joined: &Joined<'_>, findings: &mut Findings) {
+    for run in joined.runs.values() {
+        run_timeout(joined, run, findings);
+        for (step, view) in &run.steps {
+            fired(joined, run, step, view, findings);
+            timed_out(joined, run, step, view, findings);
         }
     }
 }

@@ -22,14 +22,19 @@ use crate::{
 pub(crate) const INVARIANT: Invariant = Invariant { id: "I18", title: "the experiment tested what it promised", check };
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
+    demands(joined, findings);
+    if joined.coverage().get("operations.ok") == 0 {
+        findings.unknown("nothing was done: no call ended ok");
+    }
+}
+
+/// The rules that need no calls of clients.
+pub(crate) fn demands(joined: &Joined<'_>, findings: &mut Findings) {
     let coverage = joined.coverage();
     for error in &joined.evidence.harness_errors {
         findings.unknown(format!("the runner itself had a fault: {error}"));
     }
     findings.look();
-    if coverage.get("operations.ok") == 0 {
-        findings.unknown("nothing was done: no call ended ok");
-    }
     // `expects` for an invariant, such as `I7`, is checked with that invariant.
     let setup = &joined.evidence.setup;
     for (text, wanted) in setup.expects.iter().filter(|(name, _)| !crate::is_invariant(name)) {

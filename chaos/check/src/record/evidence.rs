@@ -94,12 +94,47 @@ pub struct Setup {
     pub sizes: BTreeMap<String, u64>,
     /// The counts that the experiment demands, by name. The module `check::demand` explains the names.
     pub expects: BTreeMap<String, u64>,
+    /// True if the cluster was there before the experiment, so that others may start runs in it.
+    #[serde(default)]
+    pub shared: bool,
+    /// Set if a team's own runs are judged instead of a workload. Their histories are then stored as replicas of node 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_runs: Option<OwnRuns>,
+}
+
+/// Which of a team's own runs are judged, and what the team knows about them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct OwnRuns {
+    /// The namespace of the runs.
+    pub namespace: String,
+    /// The filter that selects them; empty for all.
+    pub filter: String,
+    /// The steps that do no harm if they are executed twice, as `step` or `workflow/step`.
+    pub safe_to_repeat: Vec<String>,
+    /// When the game day began to watch them.
+    pub began_us: u64,
+}
+
+impl OwnRuns {
+    /// Says which runs are selected.
+    pub fn in_words(&self) -> String {
+        match self.filter.as_str() {
+            "" => format!("all of the namespace {}", self.namespace),
+            filter => format!("those of the namespace {} that match `{filter}`", self.namespace),
+        }
+    }
+
+    /// True if this `workflow/step` is safe to repeat.
+    pub fn may_repeat(&self, step: &str) -> bool {
+        self.safe_to_repeat.iter().any(|safe| safe == step || step.split_once('/').is_some_and(|(_, step)| step == safe))
+    }
 }
 
 impl Evidence {
     /// Uids of runs that do not belong to this experiment, for example in a cluster that was used
     /// before. These are runs that began before the first operation (with a margin for clock
     /// differences) and that no operation names, runs that are not recorded ([`is_unrecorded`]), and all their descendants.
+    /// In a [shared](Setup::shared) cluster, also the runs of workflows that the experiment does not know.
     pub fn strangers(&self) -> BTreeSet<&str> {
         let Some(first_us) = self.operations.iter().map(|operation| operation.invoked_us).min() else { return BTreeSet::new() };
         let bound_ms = i64::try_from(self.setup.clock_bound_ms).unwrap_or(i64::MAX / 2);
@@ -108,7 +143,9 @@ impl Evidence {
         let own: BTreeSet<&str> = self.operations.iter().map(|operation| operation.call.run()).collect();
         let is_stranger = |run: &&RecordedRun| {
             let earlier = run.events.first().and_then(|event| event.time).is_some_and(|time| millis(time) < began_ms);
-            (earlier && !own.contains(run.run_id.as_str()) && !self.automation.starts(&run.workflow)) || is_unrecorded(&run.workflow)
+            let is_foreign = self.setup.shared && run.parent_uid.is_empty() && !self.shapes.contains_key(&run.workflow);
+            ((earlier || is_foreign) && !own.contains(run.run_id.as_str()) && !self.automation.starts(&run.workflow))
+                || is_unrecorded(&run.workflow)
         };
         let mut strangers: BTreeSet<&str> = runs().filter(is_stranger).map(|run| run.run_uid.as_str()).collect();
         loop {
@@ -168,6 +205,11 @@ mod tests {
         };
         assert_eq!(evidence.strangers(), BTreeSet::from(["old", "child", "probe"]));
         assert_eq!(evidence.histories().into_keys().collect::<Vec<_>>(), ["near", "own"]);
+        let mut shared = evidence.clone();
+        shared.setup.shared = true;
+        assert_eq!(shared.histories().into_keys().collect::<Vec<_>>(), ["own"], "others have started `near`");
+        shared.shapes.insert(String::new(), Shape::default());
+        assert!(shared.histories().contains_key("near"), "nobody else starts the workflows of the experiment");
         assert!(is_unrecorded("bench-chain-10") && !is_unrecorded("workbench"));
         assert!(Evidence { operations: Vec::new(), ..evidence }.strangers().is_empty(), "nobody knows when it began");
     }

@@ -9,7 +9,7 @@ pub struct Fault {
     /// Unique for each fault of an experiment.
     pub id: u64,
     /// The kind in the catalogue of faults: `kill`, `pause`, `partition`, `clock-offset`,
-    /// `worker-kill`, ...
+    /// `worker-kill`, ... Or [`Self::OWN`].
     pub kind: String,
     /// The targets: `node-1`, `worker-2`, `link-1-3` (from node 1 to node 3).
     pub targets: Vec<String>,
@@ -23,6 +23,11 @@ pub struct Fault {
     /// Parameters and observations, as text for people.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
+}
+
+impl Fault {
+    /// The kind of a fault that an action of the experiment causes by itself. Its note is the name of the action.
+    pub const OWN: &str = "own";
 }
 
 /// What a record says about its fault.

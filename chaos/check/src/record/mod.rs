@@ -27,7 +27,7 @@ pub mod stored;
 
 pub use automation::{Automation, Concurrency};
 pub use ends::{End, EndCause, Ends};
-pub use evidence::Evidence;
+pub use evidence::{Evidence, OwnRuns};
 pub use export::{Exported, export_all};
 pub use fault::{Fault, FaultPhase};
 pub use figure::Figure;

@@ -1,0 +1,226 @@
+//! What the faults did to the runs: how many were hit, failed or repeated a step, and the longest pause.
+//!
+//! These are facts, not verdicts. They come from the histories, the faults and, if there are any, the calls of clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorus_proto::v1::{EventType, HistoryEvent, RunStatus, StepStatus};
+
+use crate::{
+    causes::RECOVERY_US,
+    joined::{Attempt, Joined, RunView, StepView, Window},
+    path,
+    record::Evidence,
+    standing,
+    testimony::{due_ms, signed},
+};
+
+/// What the faults did to the runs. Steps are named as `workflow/step`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Impact {
+    /// Number of all runs.
+    pub runs: u64,
+    /// Runs that were in progress during a fault. For a fault of a worker: those of which it had an attempt.
+    pub hit: u64,
+    /// Numbers of runs by their last status, such as `succeeded`.
+    pub statuses: BTreeMap<String, u64>,
+    /// The runs that failed or need attention: the id of each, and its failure.
+    pub failed: Vec<(String, String)>,
+    /// Ids of the runs that have not ended, and need no attention.
+    pub open: Vec<String>,
+    /// Runs that repeated a step.
+    pub repeated: u64,
+    /// The repeated steps, each with its number of runs.
+    pub repeated_steps: BTreeMap<String, u64>,
+    /// The compensated steps, each with its number of runs.
+    pub compensated_steps: BTreeMap<String, u64>,
+    /// The longest pause during a fault, or shortly after one.
+    pub pause: Option<Pause>,
+}
+
+/// A time in which a step or a client had to wait for the cluster or for a worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pause {
+    /// Its length, without the part before the fault.
+    pub us: u64,
+    /// Who waited for what.
+    pub what: String,
+}
+
+impl Impact {
+    /// Counts what the faults did to the runs of an experiment.
+    pub fn of(evidence: &Evidence) -> Self {
+        Self::of_joined(&Joined::new(evidence))
+    }
+
+    pub(crate) fn of_joined(joined: &Joined<'_>) -> Self {
+        let mut impact = Self::default();
+        for run in joined.runs.values() {
+            impact.add_outcome(run);
+            impact.hit += u64::from(joined.windows.iter().any(|window| is_hit(joined, run, window)));
+            impact.add_steps(run, joined.evidence.setup.own_runs.is_some());
+            // Steps of a paused run wait for a person.
+            if run.of_type(EventType::RunPaused).next().is_none() {
+                for (step, view) in &run.steps {
+                    for (period, what) in waits(joined, view) {
+                        impact.add_pause(joined, period, || format!("step {step} of run {} {what}", run.record.run_id));
+                    }
+                }
+            }
+        }
+        for call in &joined.evidence.operations {
+            let period = (signed(call.invoked_us), signed(call.ended_us.unwrap_or(call.invoked_us)));
+            impact.add_pause(joined, period, || format!("a client waited for the answer to a call ({})", call.call.kind()));
+        }
+        impact
+    }
+
+    fn add_outcome(&mut self, run: &RunView<'_>) {
+        let (id, events) = (run.record.run_id.clone(), &run.record.events);
+        let status = standing::statuses(events).last().copied().unwrap_or_default();
+        self.runs += 1;
+        *self.statuses.entry(status.as_str_name().trim_start_matches("RUN_STATUS_").to_lowercase()).or_default() += 1;
+        match status {
+            RunStatus::Failed | RunStatus::NeedsAttention => {
+                let failed_step =
+                    events.iter().rfind(|event| event.r#type() == EventType::StepEnded && event.step_status() == StepStatus::Failed);
+                let place = failed_step.map(|event| format!(" in step {}", event.step)).unwrap_or_default();
+                let failure = events.iter().rev().find_map(|event| event.failure.as_ref());
+                self.failed.push((id, format!("{}{place}", failure.map_or("a failure", |failure| failure.r#type.as_str()))));
+            }
+            RunStatus::Succeeded | RunStatus::Cancelled | RunStatus::Terminated => {}
+            _ => self.open.push(id),
+        }
+    }
+
+    fn add_steps(&mut self, run: &RunView<'_>, is_own: bool) {
+        let name = |step: &str| format!("{}/{}", run.record.workflow, path::in_shape(step));
+        let (mut repeated, mut compensated) = (BTreeSet::new(), BTreeSet::new());
+        for (&step, view) in &run.steps {
+            if view.attempts.windows(2).any(|pair| may_have_acted(&pair[0], is_own)) {
+                repeated.insert(name(step));
+            }
+            if view.of_type(EventType::StepEnded).any(|(_, event)| event.step_status() == StepStatus::Succeeded) {
+                compensated.extend(path::undoes(step).map(name));
+            }
+        }
+        self.repeated += u64::from(!repeated.is_empty());
+        repeated.into_iter().for_each(|step| *self.repeated_steps.entry(step).or_default() += 1);
+        compensated.into_iter().for_each(|step| *self.compensated_steps.entry(step).or_default() += 1);
+    }
+
+    fn add_pause(&mut self, joined: &Joined<'_>, (from_us, to_us): (i64, i64), what: impl FnOnce() -> String) {
+        let near = joined.windows.iter().filter(|window| window.from_us <= to_us && from_us <= window.last_us() + RECOVERY_US);
+        let Some(fault_us) = near.map(|window| window.from_us).min() else { return };
+        let us = u64::try_from(to_us - from_us.max(fault_us)).unwrap_or(0);
+        if us > self.pause.as_ref().map_or(0, |pause| pause.us) {
+            self.pause = Some(Pause { us, what: what() });
+        }
+    }
+}
+
+/// True if the run was in progress during the fault or, for a fault of a worker, had an attempt there.
+pub(crate) fn is_hit(joined: &Joined<'_>, run: &RunView<'_>, window: &Window<'_>) -> bool {
+    let during = |from: &HistoryEvent, to: Option<&HistoryEvent>| {
+        joined.clock.at_us(from) <= window.last_us() && to.is_none_or(|to| window.from_us < joined.clock.at_us(to))
+    };
+    if window.fault.kind.starts_with("worker-") {
+        let mut attempts = run.steps.values().flat_map(|view| &view.attempts);
+        return attempts.any(|attempt| window.hits(&attempt.leased.worker) && during(attempt.leased, attempt.ended));
+    }
+    let is_turn = |event: &&HistoryEvent| matches!(event.r#type(), EventType::RunEnded | EventType::RunReopened);
+    let end = run.record.events.iter().rfind(is_turn).filter(|event| event.r#type() == EventType::RunEnded);
+    run.started().is_some_and(|started| during(started, end))
+}
+
+/// True if a further attempt repeats what this one may have done. The workload of game days plans failures and timeouts, so
+/// only lost attempts count for its runs.
+fn may_have_acted(attempt: &Attempt<'_>, is_own: bool) -> bool {
+    let did_nothing = attempt.ended.and_then(|ended| ended.failure.as_ref()).is_some_and(|failure| failure.nothing_done);
+    match attempt.outcome() {
+        "abandoned" => true,
+        "suspended" => false,
+        _ => is_own && !did_nothing,
+    }
+}
+
+/// The periods in which a step could have gone on, each with what it waited for.
+fn waits(joined: &Joined<'_>, view: &StepView<'_>) -> Vec<((i64, i64), &'static str)> {
+    let clock = joined.clock;
+    let mut waits = Vec::new();
+    for pair in view.events.windows(2) {
+        let (event, next) = (pair[0].1, pair[1].1);
+        match (event.r#type(), due_ms(event)) {
+            (EventType::StepQueued, _) => waits.push(((clock.at_us(event), clock.at_us(next)), "waited for a worker")),
+            (EventType::StepWaiting | EventType::AttemptEnded, Some(due_ms)) => {
+                waits.push((((due_ms - clock.wall_at_zero_ms) * 1000, clock.at_us(next)), "went on later than it was due"));
+            }
+            _ => {}
+        }
+    }
+    for (position, lost) in view.attempts.iter().enumerate().filter(|(_, attempt)| attempt.outcome() == "abandoned") {
+        let Some(end) = view.attempts.get(position + 1).map(|next| next.leased).or(lost.ended) else { continue };
+        waits.push(((clock.at_us(lost.leased), clock.at_us(end)), "had lost its worker"));
+    }
+    waits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Scene, event};
+
+    #[test]
+    fn runs_are_counted_by_what_the_faults_did_to_them() {
+        let mut scene = Scene::new();
+        let before = scene.start("before", "order");
+        scene.succeed(&before);
+        let (lost, failing, waiting) = (scene.start("lost", "order"), scene.start("failing", "order"), scene.start("waiting", "order"));
+        scene.fault("kill", "node-1", 1_000);
+        scene.abandon(&lost, "items[1].charge", 30_000);
+        scene.task(&lost, "items[1].charge");
+        scene.succeed(&lost);
+        scene.fail(&failing, "ship", false);
+        scene.task(&failing, "charge:compensate");
+        scene.end(&failing, RunStatus::Failed);
+        scene.push(&waiting, event(EventType::StepAwaiting).step("go"));
+        let after = scene.start("after", "order");
+        scene.succeed(&after);
+
+        let impact = Impact::of(&scene.evidence());
+        assert_eq!((impact.runs, impact.hit, impact.repeated), (5, 3, 1));
+        assert_eq!(
+            (impact.failed, impact.open),
+            (vec![("failing".to_owned(), "Broken in step ship".to_owned())], vec!["waiting".to_owned()])
+        );
+        assert_eq!(impact.repeated_steps, [("order/items[].charge".to_owned(), 1)].into());
+        assert_eq!(impact.compensated_steps, [("order/charge".to_owned(), 1)].into());
+        let pause = impact.pause.unwrap();
+        assert_eq!((pause.us / 1_000_000, pause.what.as_str()), (30, "step items[1].charge of run lost had lost its worker"));
+    }
+
+    #[test]
+    fn a_pause_is_the_time_after_the_due_time_and_after_the_begin_of_the_fault() {
+        let mut scene = Scene::new();
+        let run = scene.start("r", "w");
+        scene.push(&run, event(EventType::StepQueued).step("early"));
+        scene.push(&run, event(EventType::StepWaiting).step("nap").due_in(61_000));
+        scene.pass(60_000);
+        scene.fault("pause", "node-1", 5_000);
+        scene.pass(2_000);
+        scene.task(&run, "early");
+        scene.pass(3_000);
+        scene.push(&run, event(EventType::StepEnded).step("nap"));
+        let pause = Impact::of(&scene.evidence()).pause.unwrap();
+        assert_eq!((pause.us / 1_000_000, pause.what.as_str()), (4, "step nap of run r went on later than it was due"));
+    }
+
+    #[test]
+    fn a_fault_of_a_worker_hits_only_the_runs_of_its_attempts() {
+        let mut scene = Scene::new();
+        let (busy, _idle) = (scene.start("busy", "w"), scene.start("idle", "w"));
+        scene.lease(&busy, "a");
+        scene.fault("worker-kill", "worker-1", 1_000);
+        assert_eq!(Impact::of(&scene.evidence()).hit, 1);
+    }
+}
