@@ -79,7 +79,11 @@ impl Context {
             Ok(output) => (self.scope.mask(output), RunStatus::Succeeded, Vec::new()),
             Err(error) => (Value::Null, RunStatus::Failed, vec![self.scope.mask_text(&format!("{error:#}"))]),
         };
-        let raw = self.scope.mask(activity.raw.clone());
+        let mut raw = activity.raw.clone();
+        if let Some(Value::String(target)) = raw.get_mut("fault") {
+            *target = self.scope.text(target);
+        }
+        let raw = self.scope.mask(raw);
         let duration = begun.elapsed().as_secs_f64();
         let run = Run { activity: raw, output, start, status, end: now(), duration, exception, tolerance_met: None };
         self.observer.ended(activity, &run);

@@ -27,6 +27,12 @@ pub struct GameDay {
     pub stage: StageSize,
     /// The workload during the experiment.
     pub workload: Load,
+    /// A filter for the team's own runs, which are then judged instead of a workload. Empty for all runs of the namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runs_of: Option<String>,
+    /// The steps of own runs that do no harm if they are executed twice, as `step` or `workflow/step`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub safe_to_repeat: Vec<String>,
     /// Seconds between the start of the workload and the first fault.
     pub settle_seconds: u64,
     /// Seconds after healing in which all runs must have ended.
@@ -89,6 +95,8 @@ impl Default for GameDay {
             abort_conditions: Vec::new(),
             stage: StageSize::default(),
             workload: Load::default(),
+            runs_of: None,
+            safe_to_repeat: Vec::new(),
             settle_seconds: 3,
             end_within_seconds: 120,
             bound_seconds: 600,

@@ -135,6 +135,13 @@ impl Journal {
     }
 }
 
+impl SteadyState {
+    /// The probe whose answer was not allowed, with that answer. None if all were.
+    pub fn trouble(&self) -> Option<String> {
+        self.probes.last().filter(|_| !self.steady_state_met).map(|run| format!("{}: {}", run.name(), run.trouble()))
+    }
+}
+
 impl Run {
     /// Name of the activity.
     pub fn name(&self) -> &str {

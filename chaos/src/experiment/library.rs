@@ -57,6 +57,9 @@ pub const SHIPPED: &[(&str, &str)] = shipped![
     "worker-paused-beyond-lease",
 ];
 
+/// The shipped experiments for a team's own cluster, which can't run on a private stage.
+pub const FOR_OWN_CLUSTERS: &[(&str, &str)] = &[("pod-delete", include_str!("../../experiments/own/pod-delete.yaml"))];
+
 /// An experiment that can be run.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -75,7 +78,12 @@ impl Entry {
     }
 }
 
-/// All shipped experiments.
+/// The name and the text of the shipped experiment with this name.
+pub fn built_in(name: &str) -> Option<(&'static str, &'static str)> {
+    SHIPPED.iter().chain(FOR_OWN_CLUSTERS).find(|(shipped, _)| *shipped == name).copied()
+}
+
+/// All shipped experiments for a private stage.
 pub fn shipped() -> Vec<Entry> {
     SHIPPED.iter().map(|(name, text)| Entry { name: (*name).to_owned(), path: None, text: Cow::Borrowed(text) }).collect()
 }
@@ -99,10 +107,10 @@ pub fn find(name: &str) -> anyhow::Result<Entry> {
     if path.is_file() {
         return from_file(path);
     }
-    if let Some((name, text)) = SHIPPED.iter().find(|(shipped, _)| *shipped == name) {
-        return Ok(Entry { name: (*name).to_owned(), path: None, text: Cow::Borrowed(text) });
+    if let Some((name, text)) = built_in(name) {
+        return Ok(Entry { name: name.to_owned(), path: None, text: Cow::Borrowed(text) });
     }
-    let names: Vec<&str> = SHIPPED.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = SHIPPED.iter().chain(FOR_OWN_CLUSTERS).map(|(name, _)| *name).collect();
     bail!("there is no file and no shipped experiment `{name}`; shipped are: {}", names.join(", "))
 }
 
@@ -144,6 +152,18 @@ mod tests {
                     assert!(day.expects.contains_key(&demand), "{}: nothing demands {demand}", entry.name);
                 }
             }
+        }
+    }
+
+    #[test]
+    fn the_experiments_for_own_clusters_mark_their_faults_and_stand_in_the_manual() {
+        let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/game-days.md")).unwrap();
+        for (name, text) in FOR_OWN_CLUSTERS {
+            let (experiment, findings) = read(text);
+            assert!(findings.list.is_empty(), "{}", findings.render(name));
+            let experiment = experiment.unwrap();
+            assert!(experiment.game_day.runs_of.is_some() && experiment.method.iter().any(|action| action.raw["fault"].is_string()));
+            assert!(manual.contains(text), "docs/game-days.md has another text of {name}");
         }
     }
 

@@ -64,8 +64,14 @@ pub struct Stops {
 }
 
 /// Carries out an experiment. Fails only if a configuration value is missing; then nothing was
-/// done.
-pub async fn play(experiment: &Experiment, options: &Options, stops: &Stops, observer: Arc<dyn Observer>) -> anyhow::Result<Journal> {
+/// done. `settle` is awaited after the method, before the hypothesis is tested again.
+pub async fn play(
+    experiment: &Experiment,
+    options: &Options,
+    stops: &Stops,
+    observer: Arc<dyn Observer>,
+    settle: impl Future<Output = ()>,
+) -> anyhow::Result<Journal> {
     let scope = Scope::load(experiment, &options.vars)?;
     let context = |scope: Scope, stop: &CancellationToken| Context {
         scope,
@@ -78,7 +84,7 @@ pub async fn play(experiment: &Experiment, options: &Options, stops: &Stops, obs
     let mut journal = Journal::begin(scope.mask(experiment.raw.clone()));
     let begun = Instant::now();
     let player = Player { experiment, options, context: Arc::new(context(scope.clone(), &stops.method)), stop: &stops.method };
-    let touched = player.method_between_hypotheses(&mut journal).await;
+    let touched = player.method_between_hypotheses(settle, &mut journal).await;
     // After an interruption, activities have failed because of it. A failed test that ends the
     // method uses the same token, but counts as a deviation.
     if stops.method.is_cancelled() && !journal.deviated {
@@ -131,7 +137,7 @@ struct Player<'a> {
 
 impl Player<'_> {
     /// Carries out the method, and tests the hypothesis around it. True if the method was begun.
-    async fn method_between_hypotheses(&self, journal: &mut Journal) -> bool {
+    async fn method_between_hypotheses(&self, settle: impl Future<Output = ()>, journal: &mut Journal) -> bool {
         let hypothesis = self.experiment.hypothesis.as_ref().filter(|hypothesis| !hypothesis.probes.is_empty());
         let strategy = self.options.hypothesis;
         if let Some(hypothesis) = hypothesis.filter(|_| strategy.before()) {
@@ -171,7 +177,10 @@ impl Player<'_> {
         if failed {
             journal.status = Status::Failed;
             journal.deviated = true;
-        } else if let Some(hypothesis) = hypothesis.filter(|_| strategy.after() && !self.stop.is_cancelled()) {
+            return true;
+        }
+        settle.await;
+        if let Some(hypothesis) = hypothesis.filter(|_| strategy.after() && !self.stop.is_cancelled()) {
             self.context.observer.part(&format!("hypothesis after: {}", hypothesis.title));
             let state = self.test(hypothesis).await;
             if !state.steady_state_met {

@@ -47,7 +47,7 @@ impl Scope {
         for (name, setting) in &experiment.configuration {
             let value = match vars.get(name) {
                 Some(value) => Some(value.clone()),
-                None => look_up(setting).with_context(|| format!("the configuration {name}"))?,
+                None => look_up(setting).with_context(|| format!("the configuration {name} has no --var {name}=VALUE"))?,
             };
             if let Some(value) = value {
                 scope.values.insert(name.clone(), value);

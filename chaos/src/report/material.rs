@@ -5,10 +5,12 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use anyhow::Context as _;
 use quorus_check::record::{Evidence, folder::Folder};
+use quorus_proto::v1::EventType;
+use quorus_sdk::{LedgerEntry, LedgerEvent};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::experiment::{Journal, day::collect::About};
+use crate::experiment::{Journal, day::collect::About, journal::SteadyState};
 
 /// The content of a results folder.
 #[derive(Debug, Default)]
@@ -50,7 +52,7 @@ pub struct Invariant {
     pub id: String,
     /// The invariant in a few words.
     pub title: String,
-    /// The verdict: `valid`, `violated`, `unknown` or `not_applicable`.
+    /// The verdict: `valid`, `violated`, `unknown`, `not_applicable` or `not_checked`.
     pub verdict: String,
     /// Why the verdict is unknown or not applicable.
     pub reason: String,
@@ -95,7 +97,10 @@ impl Material {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         anyhow::ensure!(path.is_dir(), "{} is no folder; give a results folder, as `quorus-chaos run` makes it", path.display());
         let folder = Folder::open(path);
-        let evidence = if folder.file("setup.json").is_file() { folder.read()? } else { Evidence::default() };
+        let mut evidence = if folder.file("setup.json").is_file() { folder.read()? } else { Evidence::default() };
+        if let Some(own) = &evidence.setup.own_runs {
+            evidence.ledger = attempts_of_histories(&evidence, own.began_us);
+        }
         let harness: Vec<String> = fs::read_to_string(folder.file("harness.jsonl"))
             .unwrap_or_default()
             .lines()
@@ -112,7 +117,7 @@ impl Material {
     }
 
     /// The verdict at the top of the page: `valid`, `violated`, `unknown`, `deviated` or `none`.
-    pub fn verdict(&self) -> &str {
+    pub fn verdict(&self) -> &'static str {
         let judged = self.judged.as_ref().map(|judged| judged.verdict.to_ascii_lowercase());
         let deviated = self.journal.as_ref().is_some_and(|journal| journal.deviated);
         match judged.as_deref() {
@@ -123,6 +128,23 @@ impl Material {
             None if self.evidence.harness_errors.is_empty() && self.journal.is_some() => "none",
             None => "unknown",
         }
+    }
+
+    /// The violated invariants.
+    pub fn violated(&self) -> impl Iterator<Item = &Invariant> {
+        self.judged.iter().flat_map(|judged| &judged.invariants).filter(|one| one.verdict == "violated")
+    }
+
+    /// The same without I18, which has the limits of the experiment.
+    pub fn broken_promises(&self) -> impl Iterator<Item = &Invariant> {
+        self.violated().filter(|one| one.id != "I18")
+    }
+
+    /// The first probe of the hypothesis that failed, with its answer.
+    pub fn failed_probe(&self) -> Option<String> {
+        let states = &self.journal.as_ref()?.steady_states;
+        let trouble = states.before.iter().chain(&states.after).chain(&states.during).find_map(SteadyState::trouble);
+        trouble.filter(|_| self.verdict() != "valid")
     }
 
     /// Why the verdict is unknown, without duplicates.
@@ -145,13 +167,47 @@ impl Material {
     /// Descriptions of the violations, by the run that each concerns.
     pub fn violations(&self) -> BTreeMap<&str, Vec<String>> {
         let mut violations: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for invariant in self.judged.iter().flat_map(|judged| &judged.invariants) {
+        for invariant in self.violated() {
             for violation in invariant.violations.iter().filter(|violation| !violation.run.is_empty()) {
                 violations.entry(&violation.run).or_default().push(format!("{}: {}", invariant.id, violation.summary));
             }
         }
         violations
     }
+}
+
+/// Own runs have no ledger. So that their attempts can be drawn, this makes its lines from the histories, from `began_us` on.
+fn attempts_of_histories(evidence: &Evidence, began_us: u64) -> Vec<LedgerEntry> {
+    let mut lines = Vec::new();
+    for run in evidence.histories().into_values() {
+        let mut grants = BTreeMap::new();
+        for told in &run.events {
+            let event = match told.r#type() {
+                EventType::StepLeased => LedgerEvent::Begin,
+                EventType::AttemptEnded => LedgerEvent::End,
+                _ => continue,
+            };
+            let grant = *grants.entry((&told.step, told.attempt)).or_insert(told);
+            let wall_us = told.time.map_or(0, |time| time.seconds * 1_000_000 + i64::from(time.nanos) / 1_000);
+            lines.push(LedgerEntry {
+                event,
+                namespace: run.namespace.clone(),
+                run_id: run.run_id.clone(),
+                run_uid: run.run_uid.clone(),
+                step: told.step.clone(),
+                attempt: told.attempt,
+                token: grant.token,
+                worker: grant.worker.clone(),
+                time_ms: 0,
+                mono_us: u64::try_from(wall_us - evidence.setup.wall_at_zero_ms * 1_000).unwrap_or(0),
+                input_sha256: String::new(),
+                output_sha256: String::new(),
+                outcome: told.outcome.clone(),
+            });
+        }
+    }
+    lines.retain(|line| line.mono_us >= began_us);
+    lines
 }
 
 fn optional<T: DeserializeOwned>(folder: &Folder, name: &str) -> anyhow::Result<Option<T>> {

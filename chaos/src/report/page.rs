@@ -1,48 +1,54 @@
 //! Assembles the HTML page.
 
+use maud::{DOCTYPE, PreEscaped, html};
 use serde_json::{Value, json};
 
 use super::{
-    html::{escape, json as embed},
+    html::json as embed,
     material::Material,
     runs::{self, Runs},
     sections::{self, Page},
     series::Series,
+    summary::Summary,
     timeline,
 };
 
+/// The browser must not load anything from outside, even if the escaping had a mistake.
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; img-src data:";
+
 /// Renders the whole page.
-pub fn render(material: &Material) -> String {
+pub fn render(material: &Material, summary: &Summary) -> String {
     let series = Series::of(&material.evidence);
     let runs = runs::gather(material, &series);
-    let page = Page { material, series: &series, runs: &runs };
-    let mut html = String::with_capacity(1 << 20);
-    html.push_str("<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">");
-    // The browser must not load anything from outside, even if the escaping had a mistake.
-    html.push_str("<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; img-src data:\">");
-    html.push_str(&format!(
-        "<title>{}: {}</title><style>{}</style></head><body>",
-        escape(sections::word(material.verdict())),
-        escape(material.title()),
-        include_str!("style.css")
-    ));
-    html.push_str(timeline::PATTERNS);
-    html.push_str("<main>");
-    html.push_str(&page.top());
-    html.push_str(&page.what_was_asked());
-    html.push_str(&page.timeline());
-    html.push_str(&page.invariants());
-    html.push_str(&page.runs());
-    html.push_str(&page.faults());
-    html.push_str(&page.coverage());
-    html.push_str(&page.setup());
-    html.push_str("</main>");
-    html.push_str(&format!(
-        "<script type=\"application/json\" id=\"data\">{}</script><script>{}</script></body></html>\n",
-        embed(&data(&series, &runs)),
-        include_str!("script.js")
-    ));
-    html
+    let page = Page { material, summary, series: &series, runs: &runs };
+    let markup = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta http-equiv="Content-Security-Policy" content=(POLICY);
+                title { (sections::word(summary.verdict)) ": " (material.title()) }
+                style { (PreEscaped(include_str!("style.css"))) }
+            }
+            body {
+                (PreEscaped(timeline::PATTERNS))
+                main {
+                    (page.first_screen())
+                    (page.invariants())
+                    (page.what_was_asked())
+                    (page.timeline())
+                    (page.runs())
+                    (page.faults())
+                    (page.coverage())
+                    (page.setup())
+                }
+                script type="application/json" id="data" { (embed(&data(&series, &runs))) }
+                script { (PreEscaped(include_str!("script.js"))) }
+            }
+        }
+    };
+    markup.into_string()
 }
 
 /// The data for the page's script: runs and faults, with times in milliseconds since the begin.
@@ -50,7 +56,7 @@ pub fn data(series: &Series, runs: &Runs) -> Value {
     let relative = |at: u64| at.saturating_sub(series.from_us) as f64 / 1_000.0;
     let fault = |band: &super::series::Band| {
         json!({
-            "kind": band.kind, "from": relative(band.from_us), "to": band.to_us.map(relative), "state": band.state,
+            "kind": band.name(), "from": relative(band.from_us), "to": band.to_us.map(relative), "state": band.state,
             "class": timeline::class(&band.kind), "text": timeline::describe(band, series.from_us),
         })
     };

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_check::record::{Ending, Evidence, FaultPhase, Operation};
+use quorus_check::record::{Ending, Evidence, Fault, FaultPhase, Operation};
 use serde::Serialize;
 
 /// Approximate number of buckets.
@@ -93,6 +93,11 @@ pub struct Band {
 }
 
 impl Band {
+    /// Its kind or, for an own fault, the name of its action.
+    pub fn name(&self) -> &str {
+        if self.kind == Fault::OWN { &self.note } else { &self.kind }
+    }
+
     /// The shards that its targets led, such as `0, 33–64`.
     pub fn led(&self) -> String {
         let range = |shards: &[u32]| match shards {
@@ -131,6 +136,7 @@ impl Series {
         let times = evidence.operations.iter().flat_map(|operation| [Some(operation.invoked_us), operation.ended_us]).flatten();
         let times = times.chain(evidence.ledger.iter().map(|entry| entry.mono_us).filter(|at| *at > 0));
         let times = times.chain(bands.iter().flat_map(|band| [Some(band.from_us), band.to_us]).flatten());
+        let times = times.chain(evidence.setup.own_runs.iter().flat_map(|own| [own.began_us, evidence.setup.exported_us]));
         let (from_us, to_us) = times.fold((u64::MAX, 0), |(from, to), at| (from.min(at), to.max(at)));
         if from_us > to_us {
             return Self::default();
@@ -233,7 +239,8 @@ fn gaps(evidence: &Evidence, bands: &[Band]) -> Vec<Gap> {
     gaps.into_iter().map(|(from_us, to_us)| Gap { from_us, to_us, during: during(from_us, to_us) }).collect()
 }
 
-fn bands(evidence: &Evidence) -> Vec<Band> {
+/// The faults, in the order of their begin.
+pub fn bands(evidence: &Evidence) -> Vec<Band> {
     let mut bands: BTreeMap<u64, Band> = BTreeMap::new();
     for fault in &evidence.faults {
         let state = match fault.phase {
@@ -268,7 +275,7 @@ fn bands(evidence: &Evidence) -> Vec<Band> {
 
 #[cfg(test)]
 mod tests {
-    use quorus_check::record::{Answer, Call, Fault};
+    use quorus_check::record::{Answer, Call};
 
     use super::*;
 

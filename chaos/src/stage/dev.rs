@@ -21,8 +21,8 @@ const BACK_WITHIN: Duration = Duration::from_secs(10);
 /// The line that a fault adds to the log of a node before it ends that node.
 pub const END_IS_PLANNED: &str = "quorus-chaos: a fault ends the node";
 /// Why the workload and the probes can't work with a secure cluster.
-pub const IS_SECURE: &str = "this cluster accepts only encrypted connections, and quorus-chaos makes none; start `quorusd dev` without --secure, \
-    or simulate a secure cluster: quorus-chaos sim --features secure";
+pub const IS_SECURE: &str = "this cluster accepts only encrypted connections, which faults and the workload don't make; start `quorusd dev` without \
+    --secure, judge your own runs with `run --target https://HOST:PORT`, or simulate a secure cluster: quorus-chaos sim --features secure";
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// A cluster of `quorusd dev`, named by its folder.

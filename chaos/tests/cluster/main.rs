@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that can't go on says so by panicking")]
 
 mod network;
+mod own_cluster;
 mod power;
 mod simulation;
 mod stage_disks;

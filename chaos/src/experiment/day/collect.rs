@@ -10,12 +10,17 @@ use std::{
 
 use anyhow::Context as _;
 use data_encoding::HEXLOWER;
+use quorus_chaos_base::process::installed;
 use quorus_check::record::{Fault, Operation, evidence::Setup, figure::FIGURES, folder::Folder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::{super::game_day::GameDay, rate::Choice};
+use super::{
+    super::{game_day::GameDay, journal::Journal},
+    own_faults,
+    rate::Choice,
+};
 use crate::fault::overload;
 
 /// Default duration of a lease in milliseconds.
@@ -43,6 +48,10 @@ pub struct About {
     pub kernel: String,
     /// The settings of the game day as they were used.
     pub game_day: GameDay,
+    /// The cluster as `--target` names it; empty for a private stage, which `game_day` describes.
+    pub target: String,
+    /// True if no workload was started.
+    pub no_workload: bool,
     /// The measurement from which the workload was chosen; None if there was none.
     pub choice: Option<Choice>,
     /// The command line that repeats the game day.
@@ -65,14 +74,13 @@ pub fn git_sha() -> String {
         .unwrap_or_default()
 }
 
-/// The SHA-256 of this program, of `quorusd` and `quorus` beside it, and of the programs with which
+/// The SHA-256 of this program, of the `quorusd` and `quorus` that it uses, and of the programs with which
 /// single nodes begin.
 pub fn programs(this: &Path, first: &BTreeMap<u64, PathBuf>) -> BTreeMap<String, String> {
-    let beside = |name: &str| this.parent().map(|folder| folder.join(name)).unwrap_or_default();
-    let paths: [PathBuf; 3] = [this.to_owned(), beside("quorusd"), beside("quorus")];
+    let paths = [this.to_owned()].into_iter().chain(["quorusd", "quorus"].into_iter().flat_map(installed));
     let hash = |path: PathBuf| Some((path.file_name()?.to_string_lossy().into_owned(), sha256(&path).ok()?));
     let of_nodes = first.iter().filter_map(|(node, path)| Some((format!("the first quorusd of node {node}"), sha256(path).ok()?)));
-    paths.into_iter().filter_map(hash).chain(of_nodes).collect()
+    paths.filter_map(hash).chain(of_nodes).collect()
 }
 
 fn sha256(path: &Path) -> anyhow::Result<String> {
@@ -106,9 +114,9 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64
     // The nodes are built together with this program, so they have the same profile.
     setup.release_build = !cfg!(debug_assertions);
     if setup.wall_at_zero_ms == 0 {
-        let since_zero = i64::try_from(quorus_sdk::monotonic_us() / 1_000).unwrap_or(0);
-        setup.wall_at_zero_ms = chrono::Utc::now().timestamp_millis() - since_zero;
+        setup.wall_at_zero_ms = wall_at_zero_ms();
     }
+    setup.shared = !about.target.is_empty();
     for (name, least) in &about.game_day.expects {
         setup.expects.entry(name.clone()).or_insert(*least);
     }
@@ -122,31 +130,53 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, began_us: u64
     folder.seal(folder.files_of_evidence()?)
 }
 
-/// Copies files from the cluster's folder into the results: the records of faults and of measured figures, the
-/// ledgers of the workers, the logs of the nodes, and the operations of other clients.
-pub fn gather(cluster: &Path, folder: &Folder) -> anyhow::Result<()> {
-    let mut ledgers = Vec::new();
+/// The wall time at which the monotonic clock was 0.
+fn wall_at_zero_ms() -> i64 {
+    chrono::Utc::now().timestamp_millis() - i64::try_from(quorus_sdk::monotonic_us() / 1_000).unwrap_or(0)
+}
+
+/// Adds the experiment's own faults to `nemesis.jsonl`, and removes those that were over before the game day.
+pub fn complete_faults(folder: &Folder, journal: Option<&Journal>, began_us: u64) -> anyhow::Result<()> {
+    let path = folder.file("nemesis.jsonl");
+    let text = fs::read_to_string(&path).unwrap_or_default();
+    let read = |line: &str| serde_json::from_str::<Fault>(line).ok();
+    let present: BTreeSet<u64> = text.lines().filter_map(read).filter(|fault| fault.at_us >= began_us).map(|fault| fault.id).collect();
+    let mut kept: String =
+        text.lines().filter(|line| read(line).is_none_or(|fault| present.contains(&fault.id))).flat_map(|line| [line, "\n"]).collect();
+    for fault in journal.map(|journal| own_faults::of(journal, wall_at_zero_ms())).unwrap_or_default() {
+        kept.push_str(&serde_json::to_string(&fault)?);
+        kept.push('\n');
+    }
+    fs::write(&path, kept).with_context(|| format!("writing {}", path.display()))?;
+    sort_lines(&path, "at_us")
+}
+
+/// Copies the records of faults and of measured figures, and the logs of the nodes, from the cluster's folder into the results.
+pub fn gather_faults_and_logs(cluster: &Path, folder: &Folder) -> anyhow::Result<()> {
     for path in files_below(cluster, 3) {
-        let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        if name == "nemesis.jsonl" {
-            append(&path, &folder.file("nemesis.jsonl"))?;
-        } else if name == FIGURES {
-            append(&path, &folder.file(FIGURES))?;
-        } else if name == overload::RECORD {
-            append_operations(&path, &folder.file("history.jsonl"))?;
-        } else if name.contains("ledger") && name.ends_with(".jsonl") {
-            ledgers.push(path);
+        if let Some(name) = ["nemesis.jsonl", FIGURES].into_iter().find(|name| path.ends_with(name)) {
+            append(&path, &folder.file(name))?;
         } else if let Some(node) = node_of_log(&path) {
             let target = folder.file("nodes").join(node);
             fs::create_dir_all(&target).with_context(|| format!("creating {}", target.display()))?;
             append(&path, &target.join("log"))?;
         }
     }
-    for path in ledgers {
-        append(&path, &folder.file("ledger.jsonl"))?;
-    }
-    sort_lines(&folder.file("ledger.jsonl"), "mono_us")?;
     sort_lines(&folder.file("nemesis.jsonl"), "at_us")
+}
+
+/// The same, and also the ledgers of the workers and the operations of other clients.
+pub fn gather(cluster: &Path, folder: &Folder) -> anyhow::Result<()> {
+    gather_faults_and_logs(cluster, folder)?;
+    for path in files_below(cluster, 3) {
+        let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        if name == overload::RECORD {
+            append_operations(&path, &folder.file("history.jsonl"))?;
+        } else if name.contains("ledger") && name.ends_with(".jsonl") {
+            append(&path, &folder.file("ledger.jsonl"))?;
+        }
+    }
+    sort_lines(&folder.file("ledger.jsonl"), "mono_us")
 }
 
 /// Appends operations of other clients, unless they were appended before. They get new ids.
@@ -272,6 +302,17 @@ mod tests {
         assert!(keep_data(&cluster, &results).unwrap());
         assert_eq!(read("data/node-2/log"), "two\n");
         assert!(!results.file("data/backing-2").exists());
+    }
+
+    #[test]
+    fn the_faults_of_earlier_days_are_left_out() {
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = Folder::create(temporary.path()).unwrap();
+        let line = |id: u64, at_us: u64| serde_json::json!({"id": id, "kind": "kill", "targets": [], "phase": "installed", "at_us": at_us});
+        folder.write_lines("nemesis.jsonl", &[line(1, 10), line(2, 20), line(2, 60), line(3, 70)]).unwrap();
+        folder.write_json("setup.json", &Setup::default()).unwrap();
+        complete_faults(&folder, None, 50).unwrap();
+        assert_eq!(folder.read().unwrap().faults.iter().map(|fault| fault.id).collect::<Vec<_>>(), [2, 2, 3]);
     }
 
     #[test]

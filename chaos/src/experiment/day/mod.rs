@@ -7,6 +7,8 @@
 //! - `suits`: checks whether an experiment is possible on an existing cluster.
 //! - [`rate`]: fits the workload to the speed of the cluster.
 //! - [`stages`]: the order of the steps, and the clean-up however the day ends.
+//! - `own_runs`: the steps of a day that judges a team's own runs. `selection` reads these runs.
+//! - `own_faults`: records the actions that an experiment marks as faults.
 //! - [`collect`]: adds to the results folder how the results were produced: commit, hashes, logs,
 //!   and the data of a failure.
 //! - `watch`: finds work in the ledgers, and ends and panics in the logs.
@@ -17,7 +19,10 @@
 //! `harness.jsonl`, and the verdict is then never valid.
 
 pub mod collect;
+mod own_faults;
+mod own_runs;
 pub mod rate;
+mod selection;
 pub mod show;
 pub mod stages;
 mod suits;

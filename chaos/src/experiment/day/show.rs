@@ -14,6 +14,7 @@ use super::super::{
     journal::Run,
     model::{Activity, ActivityKind},
 };
+use crate::report::summary::Summary;
 
 const PLAIN: Style = Style::new();
 const BOLD: Style = Style::new().bold();
@@ -88,7 +89,8 @@ impl Show {
     /// Prints how many facts each invariant has checked and excused, and why it is not valid.
     pub fn judged(&self, results: &Results) {
         let is_empty = |one: &&quorus_check::InvariantResult| one.verdict == Verdict::NotApplicable && one.excused.is_empty();
-        let (empty, judged): (Vec<_>, Vec<_>) = results.invariants.iter().partition(is_empty);
+        let (unchecked, checked): (Vec<_>, Vec<_>) = results.invariants.iter().partition(|one| one.verdict == Verdict::NotChecked);
+        let (empty, judged): (Vec<_>, Vec<_>) = checked.into_iter().partition(is_empty);
         for one in judged {
             let line = format!("  {:<3} {:>7} checked {:>4} excused  {}", one.id, one.checked, one.excused_count(), one.title);
             match (one.violations.first(), one.verdict) {
@@ -98,9 +100,36 @@ impl Show {
             }
             one.excused.iter().for_each(|(cause, count)| self.line(DIM, &format!("{count:>26} because: {cause}")));
         }
-        let ids: Vec<&str> = empty.iter().map(|one| one.id.as_str()).collect();
-        self.line(DIM, &format!("  without facts: {}", ids.join(", ")));
+        for (what, invariants) in [("without facts", empty), ("not checked, because histories are not enough", unchecked)] {
+            let ids: Vec<&str> = invariants.iter().map(|one| one.id.as_str()).collect();
+            if !ids.is_empty() {
+                self.line(DIM, &format!("  {what}: {}", ids.join(", ")));
+            }
+        }
         self.say(&format!("  faults: {} hit work, {} hit none", results.coverage.get("faults"), results.coverage.get("faults.idle")));
+    }
+
+    /// Prints what the first screen of the report says.
+    pub fn summary(&self, summary: &Summary) {
+        let say = |style: Style, text: String| self.line(style, &text.replace(['\u{a0}', '\u{202f}'], " "));
+        let (style, word) = match summary.verdict {
+            "valid" => (GREEN, "VALID"),
+            "none" => (GREEN, "DONE"),
+            "violated" => (RED, "VIOLATED"),
+            "deviated" => (RED, "DEVIATED"),
+            _ => (YELLOW, "UNKNOWN"),
+        };
+        say(style, format!("{word}: {}", summary.headline));
+        summary.reasons.iter().for_each(|reason| say(style, format!("  {reason}")));
+        let figures: Vec<String> = summary.figures.iter().map(|one| format!("{:>8} {}: {}", one.value, one.name, one.note)).collect();
+        for (title, lines) in
+            [("broken on purpose", &summary.broken), ("what happened to the runs", &figures), ("what to do next", &summary.next)]
+        {
+            if !lines.is_empty() {
+                self.part(title);
+            }
+            lines.iter().for_each(|line| say(PLAIN, format!("  {line}")));
+        }
     }
 
     /// Prints any other message.

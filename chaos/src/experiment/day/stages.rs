@@ -4,6 +4,8 @@
 //! stage up → ready → measure → workload starts → first attempts → experiment → heal → workload ends → runs end →
 //! export → try services → judge → report → stage down
 //! ```
+//!
+//! `own_runs` has the steps of a day without a workload.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,7 +16,7 @@ use std::{
 use anyhow::Context as _;
 use quorus_check::{
     Results, figure_in_words,
-    record::{figure, folder::Folder},
+    record::{OwnRuns, figure, folder::Folder},
 };
 use quorus_sdk::monotonic_us;
 use serde_json::Value;
@@ -32,14 +34,14 @@ use super::{
     collect::{self, About},
     rate::{Choice, Given},
     show::Show,
-    suits::{must_have_programs, must_suit_dev},
+    suits::{must_have_programs, must_suit_addresses, must_suit_dev},
     target::{Target, must_be_local},
     tools::{Cluster, Judgement, Tools},
     watch::{Watch, has_worked},
 };
 
 /// Pause before a check is repeated.
-const AGAIN: Duration = Duration::from_millis(500);
+pub(super) const AGAIN: Duration = Duration::from_millis(500);
 /// How long the nodes may take to be ready at the begin.
 const READY: Duration = Duration::from_secs(90);
 /// How long the nodes may take to be ready after healing.
@@ -60,8 +62,8 @@ pub struct Day {
     pub target: Target,
     /// Allows a cluster on other machines.
     pub allow_remote: bool,
-    /// Starts no workload, because another program provides one.
-    pub no_workload: bool,
+    /// The runs that are judged instead of a workload.
+    pub own_runs: Option<OwnRuns>,
     /// Which settings of the workload the command line has set.
     pub given: Given,
     /// Keeps the private stage running at the end.
@@ -136,17 +138,17 @@ impl Day {
             }
         }
         stop_at_bound.abort();
-        for error in &outcome.harness_errors {
-            self.show.bad(&format!("the day itself: {error}"));
-        }
         outcome
     }
 
-    /// Opens or starts the cluster for the game day. None if only the activities of the experiment
-    /// are carried out.
+    /// Opens or starts the cluster for the game day. None if it has no folder, or there is none.
     async fn cluster(&self, private: Option<&Path>) -> anyhow::Result<Option<Cluster>> {
         let (kind, folder): (&str, PathBuf) = match (&self.target, private) {
             (Target::None, _) => return Ok(None),
+            (Target::Addresses(addresses), _) => {
+                must_be_local(addresses, self.allow_remote)?;
+                return must_suit_addresses(&self.experiment).map(|()| None);
+            }
             (Target::Dev(folder), _) => ("dev", folder.clone()),
             (Target::Stage(folder), _) => ("stage", folder.clone()),
             (Target::Private, Some(folder)) => {
@@ -178,12 +180,16 @@ impl Day {
     }
 
     async fn on(&mut self, cluster: Option<&Cluster>, outcome: &mut Outcome) {
+        let (target, endpoints) = match &self.target {
+            Target::Addresses(addresses) => (Some(self.target.to_string()), Some(addresses.clone())),
+            _ => cluster.map(|cluster| (cluster.target.clone(), cluster.endpoints.clone())).unzip(),
+        };
         let (vars, text) = (&mut self.options.vars, self.experiment.raw.to_string());
         for (name, value) in [
             ("seed", Some(Value::from(self.about.seed.to_string()))),
             ("results", Some(Value::from(self.results.path().display().to_string()))),
-            ("target", cluster.map(|cluster| Value::from(cluster.target.clone()))),
-            ("endpoints", cluster.map(|cluster| Value::from(cluster.endpoints.join(",")))),
+            ("target", target.map(Value::from)),
+            ("endpoints", endpoints.as_ref().map(|endpoints| Value::from(endpoints.join(",")))),
         ] {
             // Within a longer text, a name that is not declared may be meant for a shell.
             if value.is_some() && text.contains(&format!("\"${{{name}}}\"")) {
@@ -193,9 +199,19 @@ impl Day {
                 vars.entry(name.to_owned()).or_insert(value);
             }
         }
+        if let Some((own, endpoints)) = self.own_runs.clone().zip(endpoints) {
+            // The team's actions start runs where the game day looks for them.
+            let environment = [("QUORUS_ENDPOINTS", endpoints.join(",")), ("QUORUS_NAMESPACE", own.namespace.clone())];
+            self.options.environment.extend(environment.map(|(name, value)| (name.to_owned(), value)));
+            if self.options.dry.is_none() {
+                let held = self.with_own_runs(own, &endpoints, cluster, outcome).await;
+                outcome.harness_errors.extend(held.err().map(|error| format!("{error:#}")));
+                return;
+            }
+        }
         let watch = cluster.filter(|_| self.target != Target::Private).map(|cluster| Watch::from_now(&cluster.folder)).unwrap_or_default();
         let began_us = monotonic_us();
-        let loaded = cluster.filter(|_| !self.no_workload && self.options.dry.is_none());
+        let loaded = cluster.filter(|_| self.options.dry.is_none());
         if let Some(cluster) = loaded {
             outcome.choice = self.choose_rate(cluster).await;
         }
@@ -209,7 +225,7 @@ impl Day {
             },
             None => None,
         };
-        self.play(outcome).await;
+        self.play(async {}, outcome).await;
         if let Some(cluster) = cluster {
             let healed_us = self.heal(cluster, outcome).await;
             let cluster = &cluster.with_present_nodes();
@@ -284,8 +300,9 @@ impl Day {
         if cluster.ledgers.is_empty() { vec![self.results.file("ledger.jsonl")] } else { cluster.ledgers.clone() }
     }
 
-    async fn play(&self, outcome: &mut Outcome) {
-        match player::play(&self.experiment, &self.options, &self.stops, self.show.clone()).await {
+    /// Carries out the experiment. `settle` comes between the method and the last test of the hypothesis.
+    pub(super) async fn play(&self, settle: impl Future<Output = ()>, outcome: &mut Outcome) {
+        match player::play(&self.experiment, &self.options, &self.stops, self.show.clone(), settle).await {
             Ok(journal) => {
                 // If a fault could not be injected, nothing is proven. As an error of the game day,
                 // it prevents a valid verdict.
@@ -305,7 +322,7 @@ impl Day {
     }
 
     /// Heals all faults, and returns the time at which they were healed.
-    async fn heal(&self, cluster: &Cluster, outcome: &mut Outcome) -> u64 {
+    pub(super) async fn heal(&self, cluster: &Cluster, outcome: &mut Outcome) -> u64 {
         self.show.part("healing");
         if let Err(error) = self.tools.heal(cluster).await {
             outcome.harness_errors.push(format!("{error:#}"));
@@ -398,8 +415,8 @@ impl Day {
         if exported.is_ok() && !interrupted {
             self.try_services(cluster, outcome).await;
         }
-        self.show.part("judging");
         let gathered = collect::gather(&cluster.folder, &self.results)
+            .and_then(|()| collect::complete_faults(&self.results, outcome.journal.as_ref(), began_us))
             .and_then(|()| self.results.write_json("ends.json", &ends()?))
             .and_then(|()| self.results.write_lines("harness.jsonl", &outcome.harness_errors))
             .and_then(|()| collect::complete_setup(&self.results, &self.experiment.title, &self.about, began_us, healed_us, exported_us));
@@ -407,24 +424,28 @@ impl Day {
             outcome.harness_errors.push(format!("{error:#}"));
             return;
         }
-        self.show_figures();
-        match self.tools.judge(self.results.path()).await {
-            Ok(judgement) => {
-                outcome.judgement = Some(judgement);
-                let results = std::fs::read(self.results.file("results.json")).unwrap_or_default();
-                if let Ok(results) = serde_json::from_slice::<Results>(&results) {
-                    self.show.judged(&results);
-                }
-                if judgement == Judgement::Violated {
-                    match collect::keep_data(&cluster.folder, &self.results) {
-                        Ok(true) => self.show.warn("the cluster's data is kept in data/"),
-                        Ok(false) => self.show.warn("the cluster's data is too large to be kept"),
-                        Err(error) => self.show.warn(&format!("the cluster's data could not be kept: {error:#}")),
-                    }
-                }
-            }
+        match self.ask_the_judge(outcome).await {
+            Ok(Judgement::Violated) => match collect::keep_data(&cluster.folder, &self.results) {
+                Ok(true) => self.show.warn("the cluster's data is kept in data/"),
+                Ok(false) => self.show.warn("the cluster's data is too large to be kept"),
+                Err(error) => self.show.warn(&format!("the cluster's data could not be kept: {error:#}")),
+            },
+            Ok(_) => {}
             Err(error) => outcome.harness_errors.push(format!("{error:#}")),
         }
+    }
+
+    /// Judges the evidence in the results folder, and shows the result of each invariant.
+    pub(super) async fn ask_the_judge(&self, outcome: &mut Outcome) -> anyhow::Result<Judgement> {
+        self.show.part("judging");
+        self.show_figures();
+        let judgement = self.tools.judge(self.results.path()).await?;
+        outcome.judgement = Some(judgement);
+        let results = std::fs::read(self.results.file("results.json")).unwrap_or_default();
+        if let Ok(results) = serde_json::from_slice::<Results>(&results) {
+            self.show.judged(&results);
+        }
+        Ok(judgement)
     }
 
     async fn try_services(&self, cluster: &Cluster, outcome: &mut Outcome) {

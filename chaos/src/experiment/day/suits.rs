@@ -1,7 +1,7 @@
 //! Checks before a game day whether an experiment is possible on its cluster. On one of `quorusd
 //! dev`, faults can act on the processes, but not on links and disks, and a node that ends must be
 //! restarted automatically. An experiment about upgrades needs nodes that begin with an older
-//! program.
+//! program. A cluster that is named by its addresses can get no faults from this program.
 
 use anyhow::bail;
 use serde_json::Value;
@@ -42,6 +42,24 @@ pub(super) fn must_have_programs(experiment: &Experiment) -> anyhow::Result<()> 
     Ok(())
 }
 
+/// Fails with a hint if the experiment lets this program cause faults, which needs a cluster with a folder.
+pub(super) fn must_suit_addresses(experiment: &Experiment) -> anyhow::Result<()> {
+    for activity in experiment.method.iter().chain(&experiment.rollbacks) {
+        if let Provider::Process { path, arguments } = &activity.provider
+            && path == "quorus-chaos"
+            && let Some(verb @ ("fault" | "nemesis" | "heal")) =
+                arguments[0].as_str().or_else(|| arguments.as_str()?.split_whitespace().next())
+        {
+            bail!(
+                "`{}` calls `quorus-chaos {verb}`, which can't act on a cluster that is named by its addresses; cause the fault with an \
+                 action of your own, and mark it with `fault:`, as the experiment pod-delete does",
+                activity.name
+            );
+        }
+    }
+    Ok(())
+}
+
 /// The fault that an activity injects; None if it does something else.
 fn fault_of(provider: &Provider) -> Option<&'static Kind> {
     let Provider::Process { arguments: Value::Array(arguments), .. } = provider else { return None };
@@ -67,6 +85,13 @@ mod tests {
         assert_eq!(suits("paused-leader", false), Ok(()));
         assert!(suits("leader-kill", false).unwrap_err().contains("quorusd dev --restart"));
         assert!(suits("leader-isolated", true).unwrap_err().contains("leave --target out"));
+    }
+
+    #[test]
+    fn only_own_actions_cause_faults_at_addresses() {
+        let suits = |name: &str| must_suit_addresses(&read(&library::find(name).unwrap().text).0.unwrap());
+        assert!(suits("leader-kill").unwrap_err().to_string().contains("mark it with `fault:`"));
+        assert!(suits("pod-delete").is_ok());
     }
 
     #[test]

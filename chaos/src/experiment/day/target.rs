@@ -1,6 +1,7 @@
 //! The cluster on which a game day takes place.
 
 use std::{
+    fmt,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     str::FromStr,
@@ -18,6 +19,8 @@ pub enum Target {
     Stage(PathBuf),
     /// A cluster that `quorusd dev` started, by its folder.
     Dev(PathBuf),
+    /// Any other cluster, by the addresses of its nodes. Only the experiment's own actions can cause faults there.
+    Addresses(Vec<String>),
     /// No cluster: only the activities of the experiment are carried out.
     None,
 }
@@ -31,9 +34,28 @@ impl FromStr for Target {
             None if text == "none" => Self::None,
             Some(("stage", folder)) if !folder.is_empty() => Self::Stage(folder.into()),
             Some(("dev", folder)) if !folder.is_empty() => Self::Dev(folder.into()),
-            _ => bail!("`{text}` is no target; take stage (a private one), stage:DIR, dev:DIR (a folder of `quorusd dev`), or none"),
+            _ if text.split(',').all(is_address) => Self::Addresses(text.split(',').map(|address| address.trim().to_owned()).collect()),
+            _ => bail!(
+                "`{text}` is no target; take stage (a private one), stage:DIR, dev:DIR (a folder of `quorusd dev`), HOST:PORT,…, or none"
+            ),
         })
     }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Private => f.write_str("stage"),
+            Self::Stage(folder) => write!(f, "stage:{}", folder.display()),
+            Self::Dev(folder) => write!(f, "dev:{}", folder.display()),
+            Self::Addresses(addresses) => f.write_str(&addresses.join(",")),
+            Self::None => f.write_str("none"),
+        }
+    }
+}
+
+fn is_address(text: &str) -> bool {
+    text.contains("://") || text.trim().rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
 }
 
 /// Fails if an address is not on this machine, unless that is explicitly allowed.
@@ -82,6 +104,8 @@ mod tests {
         assert_eq!("stage".parse::<Target>().unwrap(), Target::Private);
         assert_eq!("dev:x/y".parse::<Target>().unwrap(), Target::Dev("x/y".into()));
         assert!("prod".parse::<Target>().unwrap_err().to_string().contains("no target"));
+        assert_eq!("a:1,https://b".parse::<Target>().unwrap(), Target::Addresses(vec!["a:1".into(), "https://b".into()]));
+        assert!("a:1,b".parse::<Target>().is_err());
         assert!("dev:".parse::<Target>().is_err());
     }
 

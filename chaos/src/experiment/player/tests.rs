@@ -56,7 +56,7 @@ fn breaking() -> Value {
 }
 
 async fn played(experiment: &Experiment, options: &Options) -> Journal {
-    play(experiment, options, &Stops::default(), Arc::new(Watcher::default())).await.unwrap()
+    play(experiment, options, &Stops::default(), Arc::new(Watcher::default()), async {}).await.unwrap()
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn an_experiment_that_is_stopped_ends_in_order_with_its_rollbacks() {
     let experiment = experiment(folder.path(), method);
     let stops = Stops::default();
     let watcher = Watcher { stop_at: Some(("long".to_owned(), stops.method.clone())), ..Watcher::default() };
-    let journal = play(&experiment, &Options::default(), &stops, Arc::new(watcher)).await.unwrap();
+    let journal = play(&experiment, &Options::default(), &stops, Arc::new(watcher), async {}).await.unwrap();
     assert_eq!(journal.status, Status::Interrupted);
     assert_eq!(journal.run.iter().map(Run::name).collect::<Vec<_>>(), ["break", "long"]);
     assert_eq!(journal.rollbacks.len(), 1);

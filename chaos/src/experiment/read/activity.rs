@@ -13,8 +13,21 @@ use super::{
     Fields, Reader, describe,
 };
 
-const ACTIVITY: &[&str] =
-    &["type", "name", "provider", "tolerance", "background", "pauses", "timeout", "ref", "controls", "secrets", "configuration", "dry"];
+const ACTIVITY: &[&str] = &[
+    "type",
+    "name",
+    "provider",
+    "tolerance",
+    "background",
+    "pauses",
+    "timeout",
+    "ref",
+    "controls",
+    "secrets",
+    "configuration",
+    "dry",
+    "fault",
+];
 const PROCESS: &[&str] = &["type", "path", "arguments", "timeout", "secrets"];
 const HTTP: &[&str] =
     &["type", "url", "method", "headers", "arguments", "timeout", "verify_tls", "expected_status", "secrets", "max_retries"];
@@ -59,6 +72,13 @@ impl Reader<'_> {
             None => None,
         };
         let name = fields.required_text(self, "name", "name what it does");
+        if let Some(fault) = fields.get("fault") {
+            if fault.as_str().is_none_or(|target| target.trim().is_empty()) {
+                self.error(&fields.at("fault"), "`fault` is a text that names what the action breaks, such as \"pod quorus-1\"");
+            } else if kind == Some(ActivityKind::Probe) {
+                self.error(&fields.at("fault"), "a probe only asks; make this an action, or remove `fault`");
+            }
+        }
         if fields.get("controls").is_some() {
             self.warning(&fields.at("controls"), "controls are Python and are ignored here");
         }

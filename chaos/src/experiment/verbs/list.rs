@@ -35,5 +35,11 @@ pub fn list(args: &ListArgs) -> anyhow::Result<ExitCode> {
             None => anstream::println!("{:width$}  can't be read; see: quorus-chaos validate {}", entry.name, entry.label()),
         }
     }
+    if args.folder.is_none() && args.tag.is_empty() && !args.names {
+        anstream::println!("\nFor your own cluster, with --target ADDRESSES:");
+        for (name, text) in library::FOR_OWN_CLUSTERS {
+            anstream::println!("{name:width$}  {}", read(text).0.map(|experiment| experiment.title).unwrap_or_default());
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }

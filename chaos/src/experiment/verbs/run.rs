@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
-use quorus_check::record::folder::Folder;
+use quorus_chaos_base::process::installed;
+use quorus_check::record::{OwnRuns, folder::Folder};
+use quorus_text::shell_word;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -13,12 +15,12 @@ use super::super::{
         collect::{self, About},
         rate::Given,
         show::Show,
-        stages::{Day, Outcome},
+        stages::Day,
         target::Target,
-        tools::{Judgement, Tools},
+        tools::Tools,
     },
-    game_day::Load,
-    journal::{Journal, now},
+    game_day::{GameDay, Load},
+    journal::now,
     library,
     model::{Experiment, HypothesisStrategy, RollbackStrategy},
     player::{Options, Stops},
@@ -26,7 +28,7 @@ use super::super::{
     scope::{convert, plain},
 };
 use crate::{
-    report,
+    report::{self, material::Material, summary::Summary},
     stage::{
         network::{self, Network},
         versions,
@@ -42,7 +44,7 @@ pub struct RunArgs {
     /// A file, or the name of a shipped experiment (see `list`)
     pub experiment: String,
     /// The cluster for the faults: stage (a new private cluster), stage:DIR, dev:DIR (a cluster of
-    /// `quorusd dev`), or none (only carries out the activities)
+    /// `quorusd dev`), HOST:PORT,… (your own cluster, with QUORUS_KEY and QUORUS_CA_FILE if it is secure), or none (only carries out the activities)
     #[arg(long, default_value = "stage")]
     pub target: Target,
     /// Folder for the results. Each game day gets a subfolder
@@ -75,9 +77,16 @@ pub struct RunArgs {
     /// `quorus-chaos worker`]
     #[arg(long, value_name = "COMMAND")]
     pub worker_command: Option<String>,
-    /// Starts no workload, because another program provides one. Then there is no verdict
+    /// Starts no workload, and judges the histories of your own runs instead. That is always so with addresses as the target
     #[arg(long)]
     pub no_workload: bool,
+    /// The same, but only for the runs that match this filter, as in `quorus runs list --filter`, and their child runs [default: as the
+    /// experiment says, else all runs of the namespace]
+    #[arg(long, value_name = "FILTER")]
+    pub runs_of: Option<String>,
+    /// Namespace of your own runs
+    #[arg(long, env = "QUORUS_NAMESPACE", default_value = "default", value_name = "NAME", hide_env_values = true)]
+    pub namespace: String,
     /// Keeps a private stage running at the end
     #[arg(long)]
     pub keep: bool,
@@ -138,6 +147,10 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     if !day.stage.worker_command.is_empty() && args.target != Target::Private {
         bail!("only a private stage starts workers with `{}`: leave out --target, or that command", day.stage.worker_command);
     }
+    let own_runs = own_runs(&args, day)?;
+    if args.target == Target::Private && !day.stage.flags.iter().any(|flag| flag.starts_with("--bin-dir")) {
+        installed("quorusd").and(installed("quorus"))?;
+    }
     if args.target == Target::Private && day.stage.network == Network::Namespaces && !network::is_inside() {
         match network::enter()? {}
     }
@@ -156,6 +169,8 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         processors: std::thread::available_parallelism().map_or(0, usize::from),
         kernel: std::fs::read_to_string("/proc/sys/kernel/osrelease").map(|text| text.trim().to_owned()).unwrap_or_default(),
         game_day: experiment.game_day.clone(),
+        target: if args.target == Target::Private { String::new() } else { args.target.to_string() },
+        no_workload: own_runs.is_some() || args.target == Target::None || args.dry.is_some(),
         again: again(&args, None),
         begun: now(),
         ..About::default()
@@ -169,7 +184,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         experiment,
         target: args.target.clone(),
         allow_remote: args.allow_remote,
-        no_workload: args.no_workload,
+        own_runs,
         given: Given { rate: args.rate.is_some(), runs: args.runs.is_some() },
         keep: args.keep,
         results: results.clone(),
@@ -191,8 +206,6 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         }
     }
     results.write_lines("harness.jsonl", &outcome.harness_errors)?;
-    let judged = outcome.judgement.is_some() || (args.target == Target::None || args.no_workload || args.dry.is_some());
-    let code = conclude(&outcome, judged, &show);
     if let Some(choice) = outcome.choice {
         about.again = again(&args, Some(&choice.load));
         about.game_day.workload = choice.load.clone();
@@ -201,11 +214,34 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     about.seconds = show.elapsed().as_secs_f64();
     about.lines = show.lines();
     results.write_json("about.json", &about)?;
-    match report::write(results.path()) {
+    let material = Material::read(results.path())?;
+    let summary = Summary::of(&material);
+    show.summary(&summary);
+    match report::write(results.path(), &material, &summary) {
         Ok(path) => show.say(&format!("report: {}", path.display())),
         Err(error) => show.warn(&format!("no report: {error:#}")),
     }
-    Ok(ExitCode::from(code))
+    Ok(ExitCode::from(match summary.verdict {
+        "valid" | "none" => 0,
+        "violated" | "deviated" => 1,
+        _ => UNKNOWN,
+    }))
+}
+
+/// The runs that are judged instead of a workload, if any. Fails if the flags contradict that.
+fn own_runs(args: &RunArgs, day: &GameDay) -> anyhow::Result<Option<OwnRuns>> {
+    let filter = args.runs_of.as_ref().or(day.runs_of.as_ref());
+    if filter.is_none() && !args.no_workload && !matches!(args.target, Target::Addresses(_)) {
+        return Ok(None);
+    }
+    if filter.is_some() && args.target == Target::Private {
+        bail!("this game day judges your own runs, and a new private cluster has none; name your cluster with --target ADDRESSES");
+    }
+    if !args.no_workload && (args.runs.is_some() || args.rate.is_some() || args.mix.is_some()) {
+        bail!("this game day judges your own runs, and starts no workload; leave out --runs, --rate and --mix");
+    }
+    let (namespace, safe_to_repeat) = (args.namespace.clone(), day.safe_to_repeat.clone());
+    Ok(Some(OwnRuns { namespace, filter: filter.cloned().unwrap_or_default(), safe_to_repeat, began_us: 0 }))
 }
 
 fn options(args: &RunArgs, experiment: &Experiment, environment: Vec<(String, String)>) -> Options {
@@ -235,6 +271,18 @@ fn new_folder(results: &std::path::Path, name: &str) -> anyhow::Result<Folder> {
 fn again(args: &RunArgs, chosen: Option<&Load>) -> String {
     let (runs, rate) = chosen.map_or((args.runs, args.rate), |load| (Some(load.runs), Some(load.rate)));
     let mut line = format!("quorus-chaos run {} --seed {}", args.experiment, args.seed);
+    let target = (args.target != Target::Private).then(|| args.target.to_string());
+    let namespace = (args.namespace != "default").then(|| args.namespace.clone());
+    for (name, value) in [("target", target), ("runs-of", args.runs_of.clone()), ("namespace", namespace)] {
+        if let Some(value) = value {
+            line.push_str(&format!(" --{name} {}", shell_word(&value)));
+        }
+    }
+    for (name, is_set) in [(" --allow-remote", args.allow_remote), (" --no-workload", args.no_workload)] {
+        if is_set {
+            line.push_str(name);
+        }
+    }
     for (name, value) in [("runs", runs), ("rate", rate), ("nodes", args.nodes)] {
         if let Some(value) = value {
             line.push_str(&format!(" --{name} {value}"));
@@ -253,7 +301,7 @@ fn again(args: &RunArgs, chosen: Option<&Load>) -> String {
         line.push_str(&format!(" --mix {mix}"));
     }
     for (name, value) in &args.vars {
-        line.push_str(&format!(" --var {name}={}", plain(value)));
+        line.push_str(&format!(" --var {}", shell_word(&format!("{name}={}", plain(value)))));
     }
     line
 }
@@ -269,24 +317,4 @@ async fn listen(stops: Stops, show: Arc<Show>) {
         show.bad("interrupted: ending in order; once more to leave the rest out");
         stop.cancel();
     }
-}
-
-/// Prints the outcome, and returns the exit code.
-fn conclude(outcome: &Outcome, judged: bool, show: &Show) -> u8 {
-    let deviated = outcome.journal.as_ref().is_some_and(|journal: &Journal| journal.deviated);
-    let (code, text) = match outcome.judgement {
-        Some(Judgement::Violated) => (1, "VIOLATED: a promise was broken; see the report for who said what"),
-        _ if deviated => (1, "DEVIATED: the hypothesis no longer held after the method"),
-        Some(Judgement::Unknown) => (UNKNOWN, "UNKNOWN: nothing was proven; see the report for the reasons"),
-        _ if !outcome.harness_errors.is_empty() => (UNKNOWN, "UNKNOWN: the day itself had faults, listed above"),
-        Some(Judgement::Valid) => (0, "VALID: everything that was looked at holds"),
-        None if judged => (0, "DONE: the experiment was carried out; there was no workload to judge"),
-        None => (UNKNOWN, "UNKNOWN: there was nothing to judge"),
-    };
-    match code {
-        0 => show.good(text),
-        1 => show.bad(text),
-        _ => show.warn(text),
-    }
-    code
 }

@@ -20,7 +20,7 @@ pub fn validate(args: &ValidateArgs) -> anyhow::Result<ExitCode> {
     let mut good = true;
     for path in &args.experiments {
         let name = path.display().to_string();
-        let shipped = library::SHIPPED.iter().find(|(shipped, _)| *shipped == name && !path.exists());
+        let shipped = library::built_in(&name).filter(|_| !path.exists());
         let (experiment, findings) = shipped.map_or_else(|| read::read_file(path), |(_, text)| read::read(text));
         anstream::eprint!("{}", findings.render(&name));
         good &= if args.strict { findings.list.is_empty() } else { !findings.has_errors() };

@@ -6,6 +6,10 @@ use super::{
     *,
 };
 
+fn render(material: &Material) -> String {
+    super::render(material, &Summary::of(material))
+}
+
 const NASTY: &str = "<script>alert('x')</script>&\"";
 
 fn start(id: u64, run_id: &str, invoked_us: u64, ending: Option<Ending>) -> Operation {
@@ -109,7 +113,7 @@ fn material() -> Material {
 #[test]
 fn checked_and_excused_facts_are_shown() {
     let html = render(&material());
-    assert!(html.contains("7: its worker died") && html.contains("<b>14</b>facts excused"));
+    assert!(html.contains("7: its worker died") && html.contains("14 excused"));
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn what_comes_from_outside_never_becomes_markup_and_nothing_is_fetched() {
     let html = render(&material());
     assert!(!html.contains("<script>alert"), "a text became markup");
     assert_eq!(html.matches("<script").count(), 2, "the data and the page's own script");
-    assert!(html.contains("&lt;script&gt;alert(&#39;x&#39;)&lt;/script&gt;&amp;&quot;"));
+    assert!(html.contains("&lt;script&gt;alert('x')&lt;/script&gt;&amp;&quot;"));
     for fetch in ["src=\"", "href=\"http", "@import", "url(http", "<link"] {
         assert!(!html.contains(fetch), "{fetch}");
     }
@@ -177,10 +181,26 @@ fn the_page_says_in_words_what_came_out_and_what_was_promised_and_not_seen() {
 }
 
 #[test]
+fn the_faults_their_effect_and_the_next_step_come_before_the_invariants() {
+    let html = render(&material());
+    let place = |text: &str| html.find(text).unwrap_or_else(|| panic!("{text}"));
+    let order = [
+        "Broken on purpose",
+        "kill of node-2, the leader of 4 shards, for 650",
+        "<b>2</b> <strong>runs",
+        "longest pause",
+        "Read the counterexamples",
+        "Verdict per invariant",
+    ];
+    assert!(order.map(place).is_sorted());
+}
+
+#[test]
 fn a_day_that_broke_off_has_a_page_that_says_so() {
     let evidence = Evidence { harness_errors: vec!["the stage did not come up".to_owned()], ..Evidence::default() };
     let html = render(&Material { evidence, ..Material::default() });
     assert!(html.contains("? Unknown") && html.contains("<li>the stage did not come up</li>") && html.contains("Nothing was recorded."));
+    assert!(!html.contains("What happened to the runs"), "what was not judged has no figures");
 }
 
 #[test]

@@ -1,76 +1,74 @@
 //! Renders the verdicts: invariants with their counterexamples, and the coverage.
 
+use maud::{Markup, html};
 use quorus_check::{Bound, Demand, is_invariant};
 use serde_json::Value;
 
 use super::{
     super::{
-        html::{count, escape, number, table},
-        material::Counterexample,
+        html::{table, text},
+        material::{Counterexample, Invariant},
+        words::{count, number},
     },
-    Page, badge,
+    Page, word,
 };
 
 impl Page<'_> {
     /// A table of the invariants, followed by all counterexamples.
-    pub fn invariants(&self) -> String {
+    pub fn invariants(&self) -> Markup {
         let Some(judged) = &self.material.judged else {
-            return "<section><h2>Verdict per invariant</h2><p>Nothing was judged.</p></section>".to_owned();
+            return html! { section { h2 { "Verdict per invariant" } p { "Nothing was judged." } } };
         };
-        let rows: Vec<Vec<String>> = judged
-            .invariants
-            .iter()
-            .map(|one| {
-                let violated =
-                    if one.violated > 0 { format!(", <b>{}</b>", count(one.violated, "violation", "violations")) } else { String::new() };
-                vec![
-                    escape(&one.id),
-                    escape(&one.title),
-                    badge(&one.verdict),
-                    format!("{}{violated}", number(one.checked)),
-                    one.excused
-                        .iter()
-                        .map(|(cause, facts)| format!("{}: {}", number(*facts), escape(cause)))
-                        .collect::<Vec<_>>()
-                        .join("<br>"),
-                    escape(&one.reason),
-                ]
-            })
-            .collect();
-        let mut html = table("Verdict per invariant", &["Id", "What must hold", "Verdict", "Facts checked", "Facts excused", "Why"], &rows);
-        for one in judged.invariants.iter().filter(|one| !one.violations.is_empty()) {
-            let more = one.violated.saturating_sub(one.violations.len() as u64);
-            let shown = if more > 0 {
-                format!(" <span class=\"soft\">(the first {}; {more} more)</span>", one.violations.len())
-            } else {
-                String::new()
-            };
-            html.push_str(&format!("<h3>{}: {}{shown}</h3>", escape(&one.id), escape(&one.title)));
-            one.violations.iter().for_each(|violation| html.push_str(&self.counterexample(violation)));
+        let (unchecked, mut checked): (Vec<_>, Vec<_>) = judged.invariants.iter().partition(|one| one.verdict == "not_checked");
+        checked
+            .sort_by_key(|one| ["violated", "unknown", "valid"].iter().position(|verdict| *verdict == one.verdict).unwrap_or(usize::MAX));
+        let facts = count(checked.iter().map(|one| one.checked).sum(), "fact", "facts");
+        let excused = number(checked.iter().flat_map(|one| one.excused.values()).sum());
+        let headers = ["Id", "What must hold", "Verdict", "Facts checked", "Facts excused", "Why"];
+        html! {
+            section {
+                h2 { "Verdict per invariant" }
+                p { (facts) " checked, " (excused) " excused." }
+                (table("Verdict per invariant", &headers, checked.iter().copied().map(cells)))
+                @if let Some(first) = unchecked.first() {
+                    details {
+                        summary { "– Not checked: " (unchecked.len()) " more invariants" }
+                        p { "Each is not checked because " (first.reason) "." }
+                        ul { @for one in &unchecked { li { (one.id) ": " (one.title) } } }
+                    }
+                }
+                @for one in checked.iter().filter(|one| !one.violations.is_empty()) {
+                    @let more = one.violated.saturating_sub(one.violations.len() as u64);
+                    h3 {
+                        (one.id) ": " (one.title)
+                        @if more > 0 { " " span.soft { "(the first " (one.violations.len()) "; " (more) " more)" } }
+                    }
+                    @for violation in &one.violations { (self.counterexample(violation)) }
+                }
+            }
         }
-        format!("<section><h2>Verdict per invariant</h2>{html}</section>")
     }
 
-    fn counterexample(&self, violation: &Counterexample) -> String {
-        let mut html = format!("<div class=\"counterexample\"><p><b>{}</b>", escape(&violation.summary));
-        if !violation.run.is_empty() {
-            let run = escape(&violation.run);
-            html.push_str(&format!("<br>run <a href=\"#runs\" data-run=\"{run}\">{run}</a>"));
+    fn counterexample(&self, violation: &Counterexample) -> Markup {
+        html! {
+            div.counterexample {
+                p {
+                    b { (violation.summary) }
+                    @if !violation.run.is_empty() { br; "run " a href="#runs" data-run=(violation.run) { (violation.run) } }
+                    @if !violation.step.is_empty() { ", step " code { (violation.step) } }
+                }
+                ol {
+                    @for testimony in &violation.evidence {
+                        @let at = (testimony.at_us as f64 - self.series.from_us as f64) / 1e6;
+                        li { time { (format!("{at:.3} s")) } " " b { (testimony.who) } ": " (testimony.said) }
+                    }
+                }
+            }
         }
-        if !violation.step.is_empty() {
-            html.push_str(&format!(", step <code>{}</code>", escape(&violation.step)));
-        }
-        html.push_str("</p><ol>");
-        for testimony in &violation.evidence {
-            let at = (testimony.at_us as f64 - self.series.from_us as f64) / 1e6;
-            html.push_str(&format!("<li><time>{at:.3} s</time> <b>{}</b>: {}</li>", escape(&testimony.who), escape(&testimony.said)));
-        }
-        html.push_str("</ol></div>");
-        html
     }
 
     /// The counts of what the experiment did and observed, compared with the promised ones.
-    pub fn coverage(&self) -> String {
+    pub fn coverage(&self) -> Markup {
         let judged = self.material.judged.as_ref().map(|judged| &judged.coverage).unwrap_or(&Value::Null);
         let coverage = if judged.is_null() { &self.material.coverage } else { judged };
         let setup = &self.material.evidence.setup;
@@ -82,23 +80,37 @@ impl Page<'_> {
             let demanded = demands.iter().find(|(demand, _)| name == demand.name || name.ends_with(&format!(".{}", demand.name)));
             let seen = value.as_u64();
             let (promised, kept) = demanded.map(|(demand, wanted)| promise(*demand, *wanted, seen)).unwrap_or_default();
-            let shown = seen.map_or_else(|| escape(&value.to_string()), number);
-            rows.push(vec![escape(name), shown, promised, kept.to_owned()]);
+            let shown = seen.map_or_else(|| value.to_string(), number);
+            rows.push(vec![name.to_owned(), shown, promised, kept.to_owned()]);
         });
         for (demand, wanted) in demands {
-            let name = escape(demand.name);
+            let name = demand.name.to_owned();
             if !rows.iter().any(|row| row.first().is_some_and(|known| *known == name || known.ends_with(&format!(".{name}")))) {
                 let (promised, kept) = promise(demand, wanted, None);
                 rows.push(vec![name, "–".to_owned(), promised, kept.to_owned()]);
             }
         }
         if rows.is_empty() {
-            return String::new();
+            return Markup::default();
         }
         let note = "A verdict is worth what was tested: faults that hit work, and paths that were really taken. Less than was promised makes it unknown.";
         let headers = ["What", "Seen", "Promised", ""];
-        format!("<section><h2>Coverage</h2><p>{note}</p>{}</section>", table("Coverage", &headers, &rows))
+        let rows = rows.into_iter().map(|row| row.into_iter().map(text).collect::<Vec<_>>());
+        html! { section { h2 { "Coverage" } p { (note) } (table("Coverage", &headers, rows)) } }
     }
+}
+
+/// The row of an invariant.
+fn cells(one: &Invariant) -> Vec<Markup> {
+    let class = if ["valid", "violated", "not_applicable"].contains(&one.verdict.as_str()) { one.verdict.as_str() } else { "unknown" };
+    vec![
+        text(&one.id),
+        text(&one.title),
+        html! { span class={ "badge " (class) } { (word(&one.verdict)) } },
+        html! { (number(one.checked)) @if one.violated > 0 { ", " b { (count(one.violated, "violation", "violations")) } } },
+        html! { @for (cause, facts) in &one.excused { div { (number(*facts)) ": " (cause) } } },
+        text(&one.reason),
+    ]
 }
 
 /// Returns texts for the demand on a count, and for whether the count meets it. `seen` is None if nothing was
