@@ -8,10 +8,12 @@ use std::{
     fs::File,
     io::{self, Read as _, Seek as _},
     os::{fd::OwnedFd, unix::net::UnixStream},
+    path::Path,
     process::{ExitStatus, Stdio},
     time::Duration,
 };
 
+use quorus_secrets::{Mask, is_secret_variable};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     process::{Child, Command},
@@ -63,6 +65,10 @@ impl Group {
         Ok(Self { child: shell.spawn()?, guard: tokio::net::UnixStream::from_std(ours)?, stdout, stderr })
     }
 
+    fn failure(&mut self, what: &str, status: ExitStatus, mask: &Mask) -> String {
+        mask.text(&with_log(&format!("{what} ({status})"), &mut self.stderr)).into_owned()
+    }
+
     /// Returns when all processes of the group were killed.
     async fn stop(&mut self) {
         // Each of these fails only if the process is gone.
@@ -112,6 +118,8 @@ impl Workers {
 /// The team's test systems. An error is a sentence for the report.
 pub(super) struct Systems<'a> {
     settings: &'a Settings,
+    /// Reports often become files of a CI job, so they must not show secrets.
+    mask: Mask,
     /// The last reset. It may have started a service.
     of_reset: Option<Group>,
     /// The last other command.
@@ -120,8 +128,13 @@ pub(super) struct Systems<'a> {
 }
 
 impl<'a> Systems<'a> {
-    pub(super) fn new(settings: &'a Settings) -> Self {
-        Self { settings, of_reset: None, other: None, is_changed: false }
+    /// `secrets` is the folder with a file for each secret.
+    pub(super) fn new(settings: &'a Settings, secrets: Option<&Path>) -> Self {
+        let of_variables =
+            std::env::vars_os().filter(|(name, _)| is_secret_variable(name)).filter_map(|(_, value)| value.into_string().ok());
+        let files = secrets.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let values: Vec<String> = of_variables.chain(files.flat_map(|file| std::fs::read_to_string(file.path()))).collect();
+        Self { settings, mask: Mask::new(values.iter().map(|value| value.trim_end())), of_reset: None, other: None, is_changed: false }
     }
 
     /// True if a run has begun since the last reset.
@@ -137,24 +150,24 @@ impl<'a> Systems<'a> {
         self.stop().await;
         let (status, group) = execute(&mut self.of_reset, &self.settings.reset, true, self.settings).await?;
         self.is_changed = false;
-        if status.success() { Ok(()) } else { Err(with_log(&format!("--reset has failed ({status})"), &mut group.stderr)) }
+        if status.success() { Ok(()) } else { Err(group.failure("--reset has failed", status, &self.mask)) }
     }
 
     pub(super) async fn observe(&mut self) -> Result<String, String> {
         let (status, group) = execute(&mut self.other, &self.settings.observe, false, self.settings).await?;
         if !status.success() {
-            return Err(with_log(&format!("--observe has failed ({status})"), &mut group.stderr));
+            return Err(group.failure("--observe has failed", status, &self.mask));
         }
         let mut bytes = Vec::new();
         group.stdout.rewind().and_then(|()| group.stdout.read_to_end(&mut bytes)).map_err(|error| format!("--observe: {error}"))?;
-        Ok(text(bytes))
+        Ok(self.mask.text(&text(bytes)).into_owned())
     }
 
     /// What `--check` has against the state. `None` if it passes, or if there is no check.
     pub(super) async fn objection(&mut self) -> Result<Option<String>, String> {
         let Some(check) = &self.settings.check else { return Ok(None) };
         let (status, group) = execute(&mut self.other, check, true, self.settings).await?;
-        Ok((!status.success()).then(|| with_log(&format!("--check fails ({status})"), &mut group.stderr)))
+        Ok((!status.success()).then(|| group.failure("--check fails", status, &self.mask)))
     }
 
     pub(super) async fn stop(&mut self) {

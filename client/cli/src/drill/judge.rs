@@ -37,6 +37,10 @@ pub(super) struct Ran {
     pub(super) has_struck: bool,
     /// True if the drill has kept a step with `on_crash: fail` from being executed again.
     pub(super) has_refused: bool,
+    /// True if the cancellation has not reached its step.
+    pub(super) was_unreached: bool,
+    /// How many of the records came before the loss of a worker in a function.
+    pub(super) struck_at: usize,
     /// See [`without_ids`].
     pub(super) ids: BTreeMap<String, String>,
     pub(super) took: Duration,
@@ -47,6 +51,7 @@ pub(super) struct Ran {
 pub(super) struct Clean {
     pub(super) before: String,
     pub(super) after: String,
+    pub(super) has_check: bool,
     pub(super) records: Vec<Record>,
 }
 
@@ -127,13 +132,22 @@ pub(super) fn instability(what: &str, first: &str, second: &str) -> Option<Strin
     (first != second).then(|| format!("{what}; {remedy}\n{}", shown(&changes(first, second))))
 }
 
-/// Changes as lines for people.
+/// Changes as lines for people. Of many lines, the first of each sign are shown. Of long lines, the part at which they begin to differ.
 pub(super) fn shown(changes: &[String]) -> String {
-    const LINES_MAX: usize = 20;
-    const CHARS_MAX: usize = 300;
-    let mut lines: Vec<String> = changes.iter().take(LINES_MAX).map(|line| text::cut(line, CHARS_MAX)).collect();
-    if changes.len() > LINES_MAX {
-        lines.push(format!("… and {} more lines; `-o json` has all", changes.len() - LINES_MAX));
+    const LINES_OF_A_SIGN: usize = 10;
+    const CHARS_MAX: usize = 200;
+    let [old, new] = ['-', '+'].map(|sign| changes.iter().filter(|line| line.starts_with(sign)).take(LINES_OF_A_SIGN).collect::<Vec<_>>());
+    let part = |lines: &[&String], others: &[&String], at: usize| {
+        let (sign, text) = lines[at].split_at(2);
+        let same = others.get(at).map_or(0, |other| text.chars().zip(other[2..].chars()).take_while(|(own, other)| own == other).count());
+        let skipped = if same > CHARS_MAX / 2 { same - CHARS_MAX / 4 } else { 0 };
+        let rest: String = text.chars().skip(skipped).collect();
+        format!("{sign}{}{}", if skipped > 0 { "…" } else { "" }, text::cut(&rest, CHARS_MAX))
+    };
+    let mut lines: Vec<String> =
+        (0..old.len()).map(|at| part(&old, &new, at)).chain((0..new.len()).map(|at| part(&new, &old, at))).collect();
+    if changes.len() > lines.len() {
+        lines.push(format!("… and {} more lines", changes.len() - lines.len()));
     }
     lines.join("\n")
 }
@@ -162,6 +176,7 @@ pub(super) fn trial(trial: &Trial, ran: &Ran, state: Result<State, String>, clea
         End::Failed(failure) | End::NoReturn(failure) | End::UndoFailed { failure, .. } if !ran.has_struck => {
             return Outcome::Unknown(format!("the run has failed before the fault: {}", text::failure(Some(failure))));
         }
+        _ if ran.was_unreached => return not_tried("a cancellation does not reach it, as with `on_parent_close: abandon`"),
         _ if ran.has_refused => return not_tried("a `retry` would have repeated a step with `on_crash: fail`"),
         End::Failed(failure) | End::NoReturn(failure) | End::UndoFailed { failure, .. } if is_repetition => {
             return Outcome::Violated(Violation::Failed { failure: text::failure(Some(failure)) });
@@ -195,10 +210,7 @@ pub(super) fn trial(trial: &Trial, ran: &Ran, state: Result<State, String>, clea
 /// True if a `retry` around the step has executed it again after its failure.
 fn has_made_up(trial: &Trial, ran: &Ran, clean: &Clean) -> bool {
     let execution = &trial.first.record.point.execution;
-    let ends = |records: &[Record]| {
-        let of_step =
-            |record: &&Record| (&record.point.execution.workflow, &record.point.execution.step) == (&execution.workflow, &execution.step);
-        records.iter().filter(of_step).filter(|record| record.point.part == Part::End).count()
-    };
+    let is_end = |record: &&Record| record.point.execution.has_same_step(execution) && record.point.part == Part::End;
+    let ends = |records: &[Record]| records.iter().filter(is_end).count();
     trial.first.fault != Fault::Cancel && ends(&ran.records) >= ends(&clean.records)
 }

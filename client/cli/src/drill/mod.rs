@@ -2,10 +2,11 @@
 //!
 //! Pure code decides:
 //! - `point.rs` names the places and kinds of faults.
-//! - `relay.rs` sees all messages between the node and its workers, and causes a fault by changing one.
+//! - `relay.rs` sees all messages between the node and its workers, and causes a fault by changing one. `task.rs` has its
+//!   state for one step.
 //! - `trials.rs` chooses the faults, and `shorten.rs` shortens the waits of definitions.
 //! - `judge.rs` compares observations, and `findings.rs` blames a step for each difference.
-//! - `report.rs` writes the result.
+//! - `table.rs` has the answers for each step, and `report.rs` writes the result.
 //!
 //! These act:
 //! - `settings.rs` reads the flags and the file.
@@ -23,6 +24,8 @@ mod run;
 mod sequence;
 mod settings;
 mod shorten;
+mod table;
+mod task;
 mod trials;
 
 use std::time::Duration;
@@ -62,8 +65,11 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let mut setup = Setup::new(apply::in_order(checked.resources, globals)?, settings.workflow.as_deref(), (false, has_engine), globals)?;
     let input = input::payload(settings.input.json(setup.definition())?);
     for resource in &mut setup.resources {
-        if let Resource::Workflow { loaded, .. } = resource {
-            shorten::workflow(&mut loaded.workflow, settings.max_wait, &answers.unsent().collect::<Vec<_>>());
+        match resource {
+            Resource::Workflow { loaded, .. } => {
+                shorten::workflow(&mut loaded.workflow, settings.max_wait, &answers.unsent().collect::<Vec<_>>())
+            }
+            Resource::Other { definition, .. } => shorten::limit(definition),
         }
     }
     let steps = trials::planned(&setup);
@@ -74,7 +80,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     }
     settings.enter_folder(&mut local_args)?;
 
-    let mut stops = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut stops = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
     let listener = Listener::bind()?;
     let hosts = settings.hosts.iter().map(|host| format!("--drill-host={host}"));
     local_args.node_flags.splice(0..0, [format!("--drill={}", listener.path().display()), LEASE.to_owned()].into_iter().chain(hosts));
@@ -83,7 +89,8 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let globals = &Globals { endpoints, namespace, region: None, ..globals.clone() };
     term::remark(globals, &format!("its node is at {}; in a browser: {}", local.endpoint, local.console));
 
-    let (mut systems, mut workers, mut results) = (Systems::new(&settings), Workers::default(), Results::default());
+    let (mut systems, mut workers, mut results) =
+        (Systems::new(&settings, local_args.secrets_dir.as_deref()), Workers::default(), Results::default());
     let ended = async {
         let (link, client) = (listener.accept().await?, client::connect_to_wait(globals, None)?);
         for resource in &setup.resources {
@@ -95,8 +102,8 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         let sequence = Sequence { runner, systems: &mut systems, results: &mut results, steps: &steps };
         let timeout = globals.timeout.unwrap_or(Duration::MAX);
         tokio::select! {
-            ended = sequence.execute() => ended,
-            failure = local.supervise(&local_args, &setup, &client) => Err(failure),
+            stopped = sequence.execute() => Ok(stopped),
+            failure = local.supervise(&local_args, &setup, &client) => Ok(Some(failure.message().to_owned())),
             ended = workers.supervise() => Ok(Some(ended)),
             () = tokio::time::sleep(timeout) => Ok(Some(format!("the drill has not ended after {} (--timeout)", span(timeout)))),
             () = stop_request(&mut stops) => Err(Failure::new(INTERRUPTED, "the drill was interrupted")),
@@ -110,12 +117,15 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     }
     systems.stop().await;
 
-    let stopped = ended?;
+    let stopped = ended.as_ref().map_or_else(|failure| Some(failure.message().to_owned()), Clone::clone);
     let report = Report::new(&setup.workflow.name, &steps, &results, stopped, &std::env::args().collect::<Vec<_>>());
-    term::print_as(globals, || report.value(), || report.text())?;
     if let Some(path) = &settings.junit {
         std::fs::write(path, report.junit()?).map_err(|error| Failure::error(format!("can't write {}: {error}", path.display())))?;
     }
+    if ended.is_ok() || !results.tried.is_empty() {
+        term::print_as(globals, || report.value(), || report.text())?;
+    }
+    ended?;
     match report.verdict {
         Verdict::Valid => Ok(()),
         Verdict::Violated => Err(Failure::silent(exit_code::ERROR)),
@@ -131,7 +141,7 @@ fn announcement(workflow: &str, settings: &Settings) -> String {
     )
 }
 
-async fn last_reset(systems: &mut Systems<'_>, stops: &mut (Signal, Signal), globals: &Globals) {
+async fn last_reset(systems: &mut Systems<'_>, stops: &mut [Signal; 3], globals: &Globals) {
     if !systems.is_changed() {
         return;
     }
@@ -145,9 +155,10 @@ async fn last_reset(systems: &mut Systems<'_>, stops: &mut (Signal, Signal), glo
     }
 }
 
-async fn stop_request((interrupt, terminate): &mut (Signal, Signal)) {
+async fn stop_request([interrupt, terminate, hangup]: &mut [Signal; 3]) {
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
+        _ = hangup.recv() => {}
     }
 }

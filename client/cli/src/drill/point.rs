@@ -1,11 +1,8 @@
 //! The places in a run at which a drill causes faults, and the kinds of faults.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 use quorus_engine::StepId;
-
-/// The name that stands for the first checkpoint of a task.
-pub(super) const CHECKPOINT: &str = "checkpoint";
 
 /// One execution of a step. It has the same name in each run, although the ids of runs differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,8 +20,8 @@ pub(super) struct Execution {
 pub(super) enum Part {
     /// Its success.
     End,
-    /// Its first checkpoint.
-    Checkpoint,
+    /// A checkpoint. `nth` counts from 1.
+    Checkpoint { nth: usize },
     /// The result of a step of a durable function. `nth` counts those with this name, from 1.
     Call { name: String, nth: usize },
 }
@@ -36,19 +33,40 @@ pub(super) struct Point {
     pub(super) part: Part,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A step that may have an effect.
+    Task,
+    Gate,
+    /// A step that waits for a time, a signal or an approval.
+    Wait,
+}
+
 /// A point that a run has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) point: Point,
-    /// For a call: how many entries of the journal the function had got when it made the call.
-    pub(super) entries_before: usize,
+    pub(super) kind: Kind,
+    /// For a call: the entries that were added to the journal while it ran. The last one is its own.
+    pub(super) entries: Range<usize>,
     /// True for `on_crash: fail`.
     pub(super) is_once: bool,
-    pub(super) is_gate: bool,
     /// True if the step has a `compensate`.
     pub(super) has_compensation: bool,
     /// The lines that the effect has removed from the observation, or added to it. Only a survey has them.
     pub(super) changes: Vec<String>,
+}
+
+impl Record {
+    pub(super) fn end_of(execution: Execution, kind: Kind) -> Self {
+        let point = Point { execution, part: Part::End };
+        Self { point, kind, entries: 0..0, is_once: false, has_compensation: false, changes: Vec::new() }
+    }
+
+    /// True for two calls of a function that have run side by side.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.point.execution == other.point.execution && self.entries.start < other.entries.end && other.entries.start < self.entries.end
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +86,12 @@ pub(super) enum Fault {
 pub(super) struct Strike {
     pub(super) fault: Fault,
     pub(super) record: Record,
+}
+
+impl Execution {
+    pub(super) fn has_same_step(&self, other: &Self) -> bool {
+        self.workflow == other.workflow && self.step == other.step
+    }
 }
 
 impl Fault {
@@ -121,7 +145,8 @@ impl Point {
     pub(super) fn origin(&self) -> (String, Part) {
         let part = match &self.part {
             Part::Call { name, .. } => Part::Call { name: name.clone(), nth: 1 },
-            other => other.clone(),
+            Part::Checkpoint { .. } => Part::Checkpoint { nth: 1 },
+            Part::End => Part::End,
         };
         (in_workflow(&self.execution.workflow, self.execution.step.planned()), part)
     }
@@ -133,7 +158,7 @@ impl fmt::Display for Point {
         f.write_str(&numbered(&in_workflow(workflow, step.as_str()), *nth))?;
         match &self.part {
             Part::End => Ok(()),
-            Part::Checkpoint => write!(f, "({CHECKPOINT})"),
+            Part::Checkpoint { nth } => write!(f, "({})", numbered("checkpoint", *nth)),
             Part::Call { name, nth } => write!(f, "({})", numbered(name, *nth)),
         }
     }

@@ -12,7 +12,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -20,14 +20,13 @@ use prost::Message as _;
 use quorus_engine::{BuiltIn, StepId};
 use quorus_proto::{
     peer::{Relayed, relayed},
-    v1::{
-        self, task_outcome::Result as Ending, task_suspended::Time, work_request::Message as Request, work_response::Message as Response,
-    },
+    v1::{self, task_outcome::Result as Ending, work_request::Message as Request, work_response::Message as Response},
 };
 
 use super::{
-    point::{Execution, Fault, Part, Point, Record, Strike},
-    shorten::{FAILURE_TYPE, SECOND},
+    point::{Execution, Fault, Kind, Part, Point, Record, Strike},
+    shorten,
+    task::{Task, effect_of, take_fault},
 };
 
 /// In a survey, a task waits at most this long for the others, because these may wait for it.
@@ -62,6 +61,12 @@ pub(super) struct Relay {
     pub(super) records: Vec<Record>,
     /// True if a step with `on_crash: fail` was kept from being executed again.
     pub(super) has_refused: bool,
+    /// True if the cancellation has not reached the attempt that was to be cancelled.
+    pub(super) was_unreached: bool,
+    /// How many records there were before the last fault.
+    pub(super) struck_at: usize,
+    /// The waiting steps that were seen, each with the id of its run.
+    waits: BTreeMap<(String, StepId), Execution>,
     /// The ids of runs and the idempotency keys, each with a text that is the same in all runs.
     pub(super) ids: BTreeMap<String, String>,
     pub(super) outbox: Vec<Relayed>,
@@ -77,20 +82,6 @@ pub(super) struct Relay {
     held: VecDeque<(u64, Request)>,
     /// The parts of a task that have come so far, by session.
     parts: BTreeMap<u64, Vec<Bytes>>,
-}
-
-/// What is known of an execution, over all its attempts.
-struct Task {
-    /// The record of its end. It collects the changes for the next record.
-    end: Record,
-    fails_on_crash: bool,
-    is_builtin: bool,
-    /// The name of each entry in the journal. Empty for those that are no effect.
-    journal: Vec<String>,
-    has_checkpoint: bool,
-    is_repeated: bool,
-    /// True if the drill has made it fail. No later attempt may begin.
-    has_failed: bool,
 }
 
 struct Delivery {
@@ -132,17 +123,35 @@ impl Relay {
     /// The observation has these changes. They count for all attempts that run.
     pub(super) fn observed(&mut self, changes: &[String], now: Instant) {
         for key in self.attempts.values() {
-            self.tasks
-                .get_mut(key)
-                .filter(|task| !task.end.is_gate)
-                .into_iter()
-                .for_each(|task| task.end.changes.extend_from_slice(changes));
+            if let Some(task) = self.tasks.get_mut(key).filter(|task| task.end.kind == Kind::Task) {
+                task.end.changes.extend_from_slice(changes);
+            }
         }
         self.pause = None;
         if let Some((session, request)) = self.held.pop_front() {
             self.pass(session, request);
         }
         self.tick(now);
+    }
+
+    /// Notes that a step of a run waits. Returns true if the run must be cancelled now.
+    pub(super) fn waits(&mut self, run: &v1::Run, step: &str) -> bool {
+        let place = (run.run_id.clone(), StepId::from(step));
+        if self.waits.contains_key(&place) {
+            return false;
+        }
+        let execution = self.next_execution(&run.run_id, &run.workflow, step, self.waits.values());
+        self.waits.insert(place, execution.clone());
+        let record = Record::end_of(execution, Kind::Wait);
+        let is_struck = take_fault(&mut self.orders.strikes, &record.point).is_some();
+        self.records.push(record);
+        is_struck
+    }
+
+    fn next_execution<'e>(&self, run_id: &str, workflow: &str, step: &str, earlier: impl Iterator<Item = &'e Execution>) -> Execution {
+        let workflow = if run_id == self.orders.run_id { String::new() } else { workflow.to_owned() };
+        let first = Execution { workflow, step: step.into(), nth: 1 };
+        Execution { nth: 1 + earlier.filter(|other| other.has_same_step(&first)).count(), ..first }
     }
 
     /// The cancellation of the run was accepted.
@@ -173,6 +182,7 @@ impl Relay {
     /// Passes on what need not wait any longer.
     pub(super) fn tick(&mut self, now: Instant) {
         if matches!(self.pause, Some(Pause::Cancellation { until: Some(until), .. }) if until <= now) {
+            self.was_unreached = true;
             self.resume();
         }
         while self.pause.is_none() {
@@ -192,7 +202,8 @@ impl Relay {
     }
 
     fn next_turn(&self, now: Instant) -> Option<usize> {
-        let is_busy = self.orders.is_survey && self.attempts.values().any(|key| self.tasks.get(key).is_some_and(|task| !task.end.is_gate));
+        let is_busy =
+            self.orders.is_survey && self.attempts.values().any(|key| self.tasks.get(key).is_some_and(|task| task.end.kind == Kind::Task));
         self.turns.iter().position(|(until, _)| !is_busy || *until <= now)
     }
 
@@ -262,9 +273,8 @@ impl Relay {
         // After the loss of a worker, the node would say the same.
         given.in_doubt |= task.is_repeated;
         let execution = &task.end.point.execution;
-        let of_step =
-            |record: &&Record| (&record.point.execution.workflow, &record.point.execution.step) == (&execution.workflow, &execution.step);
-        let allowed = self.orders.clean.iter().filter(of_step).map(|record| record.point.execution.nth).max();
+        let in_clean_run = self.orders.clean.iter().map(|record| &record.point.execution);
+        let allowed = in_clean_run.filter(|other| other.has_same_step(execution)).map(|other| other.nth).max();
         let is_refused = task.end.is_once && allowed.is_some_and(|allowed| execution.nth > allowed);
         self.has_refused |= is_refused;
         if is_refused || task.has_failed || task.fails_now(&mut self.orders.strikes) {
@@ -274,33 +284,36 @@ impl Relay {
         // The time of a turn counts for the timeouts of the attempt.
         let timeouts = [given.attempt_timeout_ms, given.heartbeat_timeout_ms].into_iter().filter(|ms| *ms > 0);
         let patience = timeouts.map(|ms| Duration::from_millis(ms / 2)).fold(TURN_WITHIN, Duration::min);
-        let waits = !task.end.is_gate && !self.attempts.contains_key(&given.lease);
+        let waits = task.end.kind == Kind::Task && !self.attempts.contains_key(&given.lease);
         self.turns.push_back((if waits { now + patience } else { now }, delivery));
     }
 
     /// Notes the first attempt of an execution.
     fn note(&mut self, given: &v1::Task) {
-        let workflow = if given.run_id == self.orders.run_id { String::new() } else { given.workflow.clone() };
-        let step = StepId::from(given.step.as_str());
         let earlier = self.tasks.values().map(|task| &task.end.point.execution);
-        let nth = 1 + earlier.filter(|other| other.workflow == workflow && other.step == step).count();
+        let execution = self.next_execution(&given.run_id, &given.workflow, &given.step, earlier);
+        let [is_http, is_gate] = [BuiltIn::Http, BuiltIn::Gate].map(|kind| given.r#type == kind.task_type());
         let is_http_once = || {
             let request = given.input.as_ref().and_then(|input| serde_json::from_slice::<serde_json::Value>(&input.data).ok());
             request.is_some_and(|request| request["on_crash"] == "fail")
         };
         let end = Record {
-            point: Point { execution: Execution { workflow, step, nth }, part: Part::End },
-            entries_before: 0,
-            is_once: given.fails_on_crash || (given.r#type == BuiltIn::Http.task_type() && is_http_once()),
-            is_gate: given.r#type == BuiltIn::Gate.task_type(),
+            is_once: given.fails_on_crash || (is_http && is_http_once()),
             has_compensation: given.has_compensation,
-            changes: Vec::new(),
+            ..Record::end_of(execution, if is_gate { Kind::Gate } else { Kind::Task })
         };
         self.ids.insert(given.idempotency_key.clone(), format!("<key of {}>", end.point.origin().0));
         self.ids.extend([&given.run_id, &given.run_uid].map(|id| (id.clone(), "<run>".to_owned())));
-        let (fails_on_crash, is_builtin) = (given.fails_on_crash, given.queue == quorus_engine::BUILTIN_QUEUE);
-        let task =
-            Task { end, fails_on_crash, is_builtin, journal: Vec::new(), has_checkpoint: false, is_repeated: false, has_failed: false };
+        let task = Task {
+            end,
+            fails_on_crash: given.fails_on_crash,
+            checkpoints_count: !is_http && !is_gate,
+            journal: Vec::new(),
+            entry_changes: BTreeMap::new(),
+            checkpoints: (0, None),
+            is_repeated: false,
+            has_failed: false,
+        };
         self.tasks.insert(given.idempotency_key.clone(), task);
     }
 
@@ -342,7 +355,7 @@ impl Relay {
         }
         let Some(task) = self.attempts.remove(&outcome.lease).and_then(|key| self.tasks.get_mut(&key)) else { return false };
         if let Some(Ending::Suspended(wait)) = &mut outcome.result {
-            shorten(wait, self.orders.max_wait);
+            shorten::suspension(wait, self.orders.max_wait);
         }
         if !matches!(outcome.result, Some(Ending::Succeeded(_))) {
             return false;
@@ -362,11 +375,13 @@ impl Relay {
     fn progress(&mut self, heartbeat: u64, progress: &mut v1::TaskProgress) -> bool {
         let Some(task) = self.attempts.get(&progress.lease).and_then(|key| self.tasks.get_mut(key)) else { return false };
         let (mut ending, mut cancels) = (None, false);
-        if progress.checkpoint.is_some() && !task.is_builtin && !std::mem::replace(&mut task.has_checkpoint, true) {
-            let record = Record { point: Point { part: Part::Checkpoint, ..task.end.point.clone() }, ..task.end.clone() };
-            ending = task.ending_for(take_fault(&mut self.orders.strikes, &record.point));
+        // A worker sends a checkpoint again until it is acknowledged.
+        if progress.checkpoint.is_some() && task.checkpoints_count && progress.checkpoint != task.checkpoints.1 {
+            task.checkpoints = (task.checkpoints.0 + 1, progress.checkpoint.clone());
+            let point = Point { part: Part::Checkpoint { nth: task.checkpoints.0 }, ..task.end.point.clone() };
+            ending = task.ending_for(take_fault(&mut self.orders.strikes, &point));
             progress.checkpoint.take_if(|_| ending.is_some());
-            self.records.push(record);
+            self.records.push(Record { point, ..task.end.clone() });
         }
         if let Some(append) = &mut progress.journal {
             let offset = append.offset as usize;
@@ -383,8 +398,10 @@ impl Relay {
                     if ending.is_some() {
                         break;
                     }
-                    let changes = std::mem::take(&mut task.end.changes);
-                    self.records.push(Record { point, entries_before: entry.after as usize, changes, ..task.end.clone() });
+                    let entries = (entry.after as usize).min(task.journal.len())..task.journal.len() + 1;
+                    task.entry_changes.insert(task.journal.len(), std::mem::take(&mut task.end.changes));
+                    let changes = task.entry_changes.range(entries.clone()).flat_map(|(_, lines)| lines.clone()).collect();
+                    self.records.push(Record { point, entries, changes, ..task.end.clone() });
                 }
                 task.journal.push(name);
                 ending = task.fails_now(&mut self.orders.strikes).then(|| task.failure());
@@ -395,6 +412,7 @@ impl Relay {
             }
         }
         if let Some(ending) = ending {
+            self.struck_at = self.records.len();
             self.attempts.remove(&progress.lease);
             self.ended.insert(progress.lease.clone(), Ended { ending, after_heartbeat: Some(heartbeat) });
         }
@@ -412,64 +430,5 @@ impl Relay {
 
     fn send_to_worker(&mut self, session: u64, response: Response) {
         self.outbox.push(Relayed { session, message: Some(relayed::Message::Response(v1::WorkResponse { message: Some(response) })) });
-    }
-}
-
-impl Task {
-    /// The ending that replaces a record. `None` if the record is kept.
-    fn ending_for(&mut self, fault: Option<Fault>) -> Option<Ending> {
-        match fault? {
-            Fault::Repeat => {
-                self.is_repeated = true;
-                Some(Ending::Released(v1::TaskReleased::default()))
-            }
-            Fault::FailAfter => Some(self.failure()),
-            Fault::FailBefore | Fault::Cancel => None,
-        }
-    }
-
-    /// An ending after which the step has failed for good, and is in doubt.
-    fn failure(&mut self) -> Ending {
-        let non_retryable = std::mem::replace(&mut self.has_failed, true) || self.end.is_once;
-        if self.fails_on_crash {
-            // After a failure that the task reports itself, a `retry` around it would execute it again.
-            return Ending::Released(v1::TaskReleased::default());
-        }
-        let (kind, message) = (FAILURE_TYPE.to_owned(), "the drill has made this step fail".to_owned());
-        Ending::Failed(v1::Failure { r#type: kind, message, non_retryable, ..Default::default() })
-    }
-
-    /// True if the next thing that the task does is an effect before which it must fail. That strike is removed.
-    fn fails_now(&self, strikes: &mut Vec<Strike>) -> bool {
-        let is_due = |Strike { fault, record }: &mut Strike| {
-            *fault == Fault::FailBefore && record.point.execution == self.end.point.execution && record.entries_before <= self.journal.len()
-        };
-        strikes.extract_if(.., is_due).count() > 0
-    }
-}
-
-/// Removes the strike for the moment after the effect of a point.
-fn take_fault(strikes: &mut Vec<Strike>, point: &Point) -> Option<Fault> {
-    let at = strikes.iter().position(|strike| strike.fault != Fault::FailBefore && strike.record.point == *point)?;
-    Some(strikes.remove(at).fault)
-}
-
-/// The name of a step that has succeeded. Empty for other entries, and for those of `add_undo`.
-fn effect_of(entry: &v1::JournalEntry) -> &str {
-    let adds_undo = !entry.undo.is_empty() && entry.name.starts_with("begin ");
-    if entry.kind() == v1::JournalKind::Step && entry.failure.is_none() && !adds_undo { &entry.name } else { "" }
-}
-
-fn shorten(wait: &mut v1::TaskSuspended, max: Duration) {
-    let max = if wait.signals.is_empty() { max } else { max.max(SECOND) };
-    let time = match wait.time {
-        Some(Time::ForMs(ms)) => Duration::from_millis(ms),
-        Some(Time::Until(until)) => {
-            SystemTime::try_from(until).ok().and_then(|until| until.duration_since(SystemTime::now()).ok()).unwrap_or_default()
-        }
-        None => return,
-    };
-    if time > max {
-        wait.time = Some(Time::ForMs(max.as_millis().try_into().unwrap_or(u64::MAX)));
     }
 }

@@ -1,6 +1,6 @@
 //! The result of a drill: for people, as JSON, and as JUnit XML.
 
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::fmt::Write as _;
 
 use anstyle::{AnsiColor, Style};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
@@ -11,6 +11,7 @@ use super::{
     judge::{self, Outcome, Violation},
     point::{Fault, Record},
     sequence::Results,
+    table::{self, NO, NOT_TRIED, QUESTIONS, Row, UNSEEN, YES},
     trials::Planned,
 };
 use crate::{
@@ -24,11 +25,6 @@ use crate::{
 const GOOD: Style = AnsiColor::Green.on_default();
 const BAD: Style = AnsiColor::Red.on_default().bold();
 const DOUBTFUL: Style = AnsiColor::Yellow.on_default();
-const QUESTIONS: [Question; 3] = [Question::Repeat, Question::Undo, Question::RepeatUndo];
-const YES: &str = "yes";
-const NO: &str = "no";
-const UNSEEN: &str = "no effect seen";
-const NOT_TRIED: &str = "not tried";
 /// Remedies are wrapped to this many characters.
 const WIDTH: usize = 110;
 
@@ -45,16 +41,11 @@ pub(super) struct Report<'a> {
     results: &'a Results,
     /// Why the drill has ended early.
     stopped: Option<String>,
+    /// Why its trials prove nothing.
+    doubt: Option<&'static str>,
     rows: Vec<Row>,
     findings: Vec<Finding<'a>>,
     arguments: Vec<String>,
-}
-
-struct Row {
-    step: String,
-    /// For each of [`QUESTIONS`]. Empty if it does not apply.
-    answers: [String; 3],
-    notes: Vec<String>,
 }
 
 impl Verdict {
@@ -72,24 +63,23 @@ impl<'a> Report<'a> {
     pub(super) fn new(workflow: &'a str, steps: &[Planned], results: &'a Results, stopped: Option<String>, arguments: &[String]) -> Self {
         let Results { clean, tried } = results;
         let findings = findings::findings(tried, &clean.records);
-        let mut names: Vec<String> = Vec::new();
-        let executed = clean.records.iter().flat_map(|record| [record.point.task_row(), record.point.row()]);
-        let others = tried.iter().map(Tried::row).chain(findings.iter().map(|finding| finding.row.clone()));
-        for name in executed.chain(others).chain(steps.iter().map(|step| step.row.clone())) {
-            if !names.contains(&name) && !clean.records.is_empty() {
-                names.push(name);
-            }
-        }
-        let rows = names.into_iter().map(|name| Row::new(name, steps, results, &findings)).collect();
+        let rows = table::rows(steps, results, &findings);
         let has = |is_wanted: fn(&Outcome) -> bool| tried.iter().any(|tried| is_wanted(&tried.outcome));
-        let stopped =
-            stopped.or_else(|| (!has(|outcome| !matches!(outcome, Outcome::NotTried(_)))).then(|| "no trial could be judged".to_owned()));
+        // A trial proves something if the observer sees the repeated step, or a step that had to be undone.
+        let is_seen = |record: &Record| clean.records.iter().any(|other| other.point == record.point && !other.changes.is_empty());
+        let is_proof = |tried: &Tried| match tried.question() {
+            _ if tried.outcome != Outcome::Passed => false,
+            Question::Repeat => rows.iter().any(|row| row.step == tried.row() && row.answers[0] == YES),
+            Question::Undo | Question::RepeatUndo => tried.records.iter().chain([&tried.trial.first.record]).any(is_seen),
+        };
+        let has_proof = !findings.is_empty() || tried.iter().any(is_proof);
+        let doubt = (stopped.is_none() && !has_proof).then_some("No trial was judged of a step that the observer sees.");
         let verdict = match () {
             () if !findings.is_empty() => Verdict::Violated,
-            () if stopped.is_some() || has(|outcome| matches!(outcome, Outcome::Unknown(_))) => Verdict::Unknown,
+            () if stopped.is_some() || doubt.is_some() || has(|outcome| matches!(outcome, Outcome::Unknown(_))) => Verdict::Unknown,
             () => Verdict::Valid,
         };
-        Self { verdict, workflow, results, stopped, rows, findings, arguments: arguments.to_vec() }
+        Self { verdict, workflow, results, stopped, doubt, rows, findings, arguments: arguments.to_vec() }
     }
 
     pub(super) fn text(&self) -> String {
@@ -128,7 +118,10 @@ impl<'a> Report<'a> {
     fn summary(&self) -> String {
         let count = |name: &str| self.results.tried.iter().filter(|tried| tried.outcome.name() == name).count();
         let rows_with = |answer: &str| {
-            let rows = self.rows.iter().filter(|row| row.answers[..2].iter().any(|own| own == answer));
+            let rows = self
+                .rows
+                .iter()
+                .filter(|row| row.answers[..2].iter().any(|own| own == answer) && !row.notes.iter().any(|note| note == LEFT_OUT));
             rows.map(|row| row.step.as_str()).collect::<Vec<_>>().join(", ")
         };
         let mut sentences = Vec::new();
@@ -146,6 +139,7 @@ impl<'a> Report<'a> {
             }
         }
         sentences.extend(self.stopped.iter().map(|why| if judged > 0 { format!("The drill has ended early: {why}") } else { why.clone() }));
+        sentences.extend(self.doubt.map(str::to_owned));
         sentences.join(" ")
     }
 
@@ -165,7 +159,7 @@ impl<'a> Report<'a> {
             Violation::Repeated { changes } => ("The state (+) differs from that after the clean run (-):", judge::shown(changes)),
             Violation::Left { changes, .. } => ("The state (+) differs from that before the run (-):", judge::shown(changes)),
             Violation::Failed { failure } => ("That made the run fail:", failure.clone()),
-            Violation::UndoFailed { failure, .. } => ("The compensation failed, so the run needs attention:", failure.clone()),
+            Violation::UndoFailed { row, failure } => ("A compensation failed, so the run needs attention:", format!("{row}: {failure}")),
         };
         if let Violation::Left { objection: Some(objection), .. } = finding.violation {
             let _ = write!(text, "\n{objection}");
@@ -182,6 +176,8 @@ impl<'a> Report<'a> {
             match word.split_once('=').map_or((word.as_str(), false), |(flag, _)| (flag, true)) {
                 ("--only" | "--junit" | "--output" | "-o", false) => drop(given.next()),
                 ("--only" | "--junit" | "--output" | "-o" | "-ojson" | "-oyaml" | "--quiet" | "-q", _) => {}
+                // JSON of several lines would be hard to copy.
+                _ if word.contains('\n') => words.push(serde_json::from_str::<Value>(&word).map_or(word, |json| json.to_string())),
                 _ => words.push(word),
             }
         }
@@ -232,7 +228,7 @@ impl<'a> Report<'a> {
             status.set_message(message).set_description(details);
             status
         };
-        let whole = self.stopped.clone().map(|why| problem(NonSuccessKind::Error, "the drill has ended early", why));
+        let whole = self.stopped.clone().or(self.doubt.map(str::to_owned)).map(|why| problem(NonSuccessKind::Error, "unknown", why));
         add(self.workflow.to_owned(), "the drill is complete", whole.unwrap_or_else(TestCaseStatus::success));
         for row in &self.rows {
             for ((question, name), answer) in
@@ -263,63 +259,9 @@ impl<'a> Report<'a> {
         }
         let mut report = quick_junit::Report::new("quorus drill");
         report.set_time(self.results.tried.iter().map(|tried| tried.took).sum()).add_test_suite(suite);
-        report.to_string().map_err(|error| Failure::error(format!("can't write the report: {error}")))
-    }
-}
-
-impl Row {
-    fn new(step: String, steps: &[Planned], Results { clean, tried: all }: &Results, findings: &[Finding<'_>]) -> Self {
-        let records: Vec<&Record> =
-            clean.records.iter().filter(|record| record.point.row() == step || record.point.task_row() == step).collect();
-        let planned = steps.iter().find(|planned| planned.row == step);
-        let is_seen = records.is_empty() || records.iter().any(|record| !record.changes.is_empty());
-        let only_reads = planned.is_some_and(|planned| planned.only_reads) && !records.is_empty() && !is_seen;
-        let mut notes = Vec::new();
-        let answers = QUESTIONS.map(|question| {
-            let tried: Vec<&Tried> = all.iter().filter(|tried| tried.row() == step && tried.question() == question).collect();
-            let with = |name: &str| tried.iter().find(|tried| tried.outcome.name() == name);
-            notes.extend(
-                tried.iter().filter_map(|tried| if let Outcome::NotTried(why) = &tried.outcome { Some(why.clone()) } else { None }),
-            );
-            let undos: Vec<&Record> =
-                all.iter().flat_map(|tried| &tried.records).filter(|record| record.point.is_undo() && record.point.row() == step).collect();
-            if findings.iter().any(|finding| finding.row == step && finding.question == question) {
-                return NO.to_owned();
-            }
-            if let Some(violated) = with("violated") {
-                return format!("see {}", findings::culprit(violated, all, &clean.records));
-            }
-            let (answer, note) = match question {
-                _ if with("unknown").is_some() => ("unknown", ""),
-                _ if only_reads => ("", "only reads"),
-                _ if with("passed").is_some() => (if is_seen { YES } else { UNSEEN }, ""),
-                _ if !tried.is_empty() => (NOT_TRIED, ""),
-                Question::RepeatUndo if undos.is_empty() => ("", ""),
-                Question::RepeatUndo if undos.iter().all(|undo| undo.is_gate) => ("", ""),
-                Question::RepeatUndo if undos.iter().any(|undo| undo.is_once) => (NOT_TRIED, "its undo has `on_crash: fail`"),
-                Question::RepeatUndo => (NOT_TRIED, "no trial with its undo has passed"),
-                // A group or a loop has a row only for its own compensation.
-                _ if records.is_empty() && planned.is_none() => ("", ""),
-                _ if records.is_empty() => (NOT_TRIED, "the clean run does not execute it"),
-                Question::Repeat if records.iter().any(|record| record.is_once) => (NOT_TRIED, "never repeated: `on_crash: fail`"),
-                Question::Undo if planned.is_some_and(|planned| !planned.is_body) => ("", ""),
-                _ => (NOT_TRIED, "the drill has ended early"),
-            };
-            notes.extend((!note.is_empty()).then(|| note.to_owned()));
-            answer.to_owned()
-        });
-        if let Some(origin) = records.iter().rfind(|record| record.point.row() == step).map(|record| record.point.origin()) {
-            let same: Vec<_> = records.iter().filter(|record| record.point.origin() == origin).collect();
-            let is_tried = |record: &Record| {
-                all.iter()
-                    .any(|tried| tried.trial.first.record.point == record.point && tried.outcome != Outcome::NotTried(LEFT_OUT.to_owned()))
-            };
-            let sampled = same.iter().filter(|record| is_tried(record)).count();
-            notes.extend((0 < sampled && sampled < same.len()).then(|| format!("{sampled} of {} executions tried", same.len())));
-        }
-        let mut seen = BTreeSet::new();
-        notes.retain(|note| seen.insert(note.clone()));
-        Self { step, answers, notes }
+        // The library leaves these in, but XML does not allow them.
+        let xml = report.to_string().map(|xml| xml.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"));
+        xml.map_err(|error| Failure::error(format!("can't write the report: {error}")))
     }
 }
 

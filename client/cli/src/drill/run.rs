@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorus_engine::{AttentionCause, StepId};
+use quorus_engine::{AttentionCause, KindName, StepId};
 use quorus_sdk::{
     Client,
     v1::{self, RunStatus},
@@ -39,6 +39,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const STALL: Duration = Duration::from_secs(5);
 /// How long the attempts of a terminated run may take to stop.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const WAITS: [KindName; 3] = [KindName::Wait, KindName::Signal, KindName::Approval];
 const REASON: &str = "drill";
 const OPEN: [RunStatus; 6] =
     [RunStatus::Queued, RunStatus::Running, RunStatus::Failing, RunStatus::Cancelling, RunStatus::Compensating, RunStatus::NeedsAttention];
@@ -67,6 +68,18 @@ impl Runner<'_> {
     pub(super) async fn run(
         &self,
         orders: Orders,
+        systems: (&mut Systems<'_>, &str),
+        timeout: Duration,
+        shows_events: bool,
+    ) -> Result<Ran, Failure> {
+        let patience = timeout.saturating_add(STOPPED_WITHIN + STALL);
+        let ran = tokio::time::timeout(patience, self.follow(orders, systems, timeout, shows_events)).await;
+        ran.unwrap_or_else(|_| Err(Failure::error(format!("after {}, the node or --observe still does not answer", span(patience)))))
+    }
+
+    async fn follow(
+        &self,
+        orders: Orders,
         (systems, before): (&mut Systems<'_>, &str),
         timeout: Duration,
         shows_events: bool,
@@ -74,7 +87,6 @@ impl Runner<'_> {
         // A test system may remember idempotency keys in spite of its reset. So no run has the id of an earlier one.
         let run_id = format!("drill-{:012x}", rand::random::<u64>() >> 16);
         let orders = Orders { run_id: run_id.clone(), max_wait: self.settings.max_wait, ..orders };
-        self.close_breakers().await?;
         self.link.with(|relay| *relay = Relay::new(orders));
         systems.run_begins();
         let began = Instant::now();
@@ -110,6 +122,8 @@ impl Runner<'_> {
             records: std::mem::take(&mut relay.records),
             has_struck: missed.is_empty(),
             has_refused: relay.has_refused,
+            was_unreached: relay.was_unreached,
+            struck_at: relay.struck_at,
             ids: std::mem::take(&mut relay.ids),
             took: began.elapsed(),
         }))
@@ -129,13 +143,17 @@ impl Runner<'_> {
                 *last = state;
             }
             Some(Wish::Cancellation) => {
-                let request = v1::CancelRunRequest { run_id: run_id.to_owned(), reason: REASON.to_owned(), ..Default::default() };
-                unless_ended(self.client.cancel_run(request).await)?;
+                self.cancel(run_id).await?;
                 self.link.with(|relay| relay.cancelled(Instant::now()));
             }
             None => {}
         }
         Ok(Ok(()))
+    }
+
+    async fn cancel(&self, run_id: &str) -> Result<(), Failure> {
+        let request = v1::CancelRunRequest { run_id: run_id.to_owned(), reason: REASON.to_owned(), ..Default::default() };
+        unless_ended(self.client.cancel_run(request).await)
     }
 
     /// Answers what the runs wait for. Returns how they have ended, if they have.
@@ -153,11 +171,15 @@ impl Runner<'_> {
                 }
                 continue;
             }
-            let waits = |state: &&v1::StepState| {
-                matches!(state.status(), v1::StepStatus::Awaiting | v1::StepStatus::Waiting)
-                    && (state.approval.is_some() || signals_of(state).next().is_some())
-            };
+            let waits = |state: &&v1::StepState| matches!(state.status(), v1::StepStatus::Awaiting | v1::StepStatus::Waiting);
             for state in self.outline(&run.run_id).await?.steps.iter().filter(waits) {
+                let is_own_step = state.journal.is_none() && WAITS.iter().any(|kind| state.kind == kind.name());
+                if is_own_step && self.link.with(|relay| relay.waits(run, &state.step)) {
+                    return self.cancel(&progress.run_id).await.map(|()| None);
+                }
+                if state.approval.is_none() && signals_of(state).next().is_none() {
+                    continue;
+                }
                 let answered = progress.answers.give(self.client, &run.run_id, state).await;
                 let is_refused = matches!(answered, Some(Err(_)));
                 let why = match (answered, signals_of(state).next()) {
@@ -231,17 +253,6 @@ impl Runner<'_> {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-    }
-
-    /// The failures of earlier trials may have opened them.
-    async fn close_breakers(&self) -> Result<(), Failure> {
-        let limits = self.client.list_limits(v1::ListLimitsRequest::default()).await?.limits;
-        for limit in limits.into_iter().filter_map(|status| status.limit) {
-            if let (Some(metadata), Some(v1::LimitSpec { breaker: Some(_), .. })) = (limit.metadata, limit.spec) {
-                self.client.reset_breaker(v1::ResetBreakerRequest { name: metadata.name, ..Default::default() }).await?;
-            }
-        }
-        Ok(())
     }
 
     /// What the open runs wait for.

@@ -19,6 +19,9 @@ use crate::{
 const TIMES_CLEAN: u32 = 10;
 const TRIAL_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
+/// After this many runs in a row that don't end, the next ones would not either.
+const STUCK_MAX: u32 = 3;
+
 /// What a drill has found so far.
 #[derive(Default)]
 pub(super) struct Results {
@@ -34,21 +37,17 @@ pub(super) struct Sequence<'a, 's> {
 }
 
 /// Why a drill ends early.
-enum Stop {
-    /// Further runs would prove nothing.
-    Unknown(String),
-    Failed(Failure),
-}
+struct Stop(String);
 
 impl From<String> for Stop {
     fn from(why: String) -> Self {
-        Self::Unknown(why)
+        Self(why)
     }
 }
 
 impl From<Failure> for Stop {
     fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
+        Self(failure.message().to_owned())
     }
 }
 
@@ -59,12 +58,8 @@ fn unless(why: Option<String>) -> Result<(), Stop> {
 
 impl Sequence<'_, '_> {
     /// Returns why the drill has ended early, if it has.
-    pub(super) async fn execute(mut self) -> Result<Option<String>, Failure> {
-        match self.all().await {
-            Ok(()) => Ok(None),
-            Err(Stop::Unknown(why)) => Ok(Some(why)),
-            Err(Stop::Failed(failure)) => Err(failure),
-        }
+    pub(super) async fn execute(mut self) -> Option<String> {
+        self.all().await.err().map(|Stop(why)| why)
     }
 
     async fn all(&mut self) -> Result<(), Stop> {
@@ -82,6 +77,7 @@ impl Sequence<'_, '_> {
 
     /// Finds out whether observations can be compared. Returns how long a run takes.
     async fn clean_runs(&mut self) -> Result<Duration, Stop> {
+        self.results.clean.has_check = self.runner.settings.check.is_some();
         self.systems.reset().await?;
         self.results.clean.before = self.systems.observe().await?;
         unless(self.systems.objection().await?.map(|objection| format!("already before a run, {objection}")))?;
@@ -103,7 +99,14 @@ impl Sequence<'_, '_> {
         let (orders, timeout) = (Orders { is_survey, ..Orders::default() }, self.runner.settings.run_timeout.unwrap_or(RUN_TIMEOUT));
         term::remark(self.runner.globals, name);
         let ran = self.runner.run(orders, (self.systems, &self.results.clean.before), timeout, false).await?;
-        unless(judge::unclean(&ran.end))?;
+        let cause = |why: &str| match () {
+            () if is_survey && why.contains("Timeout") => {
+                "\nThe drill has held each step while --observe ran. That counts for the timeouts of steps."
+            }
+            () if why.contains("IterationLimit") => "\nThe drill has shortened the interval of the loop. Raise --max-wait.",
+            () => "",
+        };
+        unless(judge::unclean(&ran.end).map(|why| format!("{why}{}", cause(&why))))?;
         let observation = judge::without_ids(&self.systems.observe().await?, &ran.ids);
         Ok((ran, observation))
     }
@@ -118,11 +121,13 @@ impl Sequence<'_, '_> {
         let selection = &self.runner.settings.selection;
         let (trials, others): (Vec<_>, Vec<_>) = trials.into_iter().partition(|trial| selection.wants(trial) || selection.needs(trial));
         self.results.tried.extend(others.into_iter().map(Tried::left_out));
-        let count = trials.len();
+        let (count, mut stuck) = (trials.len(), 0);
         for (number, trial) in trials.into_iter().enumerate() {
             self.reset().await?;
             let strikes = [Some(trial.first.clone()), trial.then.clone()].into_iter().flatten().collect();
-            let orders = Orders { strikes, clean: self.results.clean.records.clone(), ..Orders::default() };
+            // The clean run has not shown whether the observer sees a step that runs only after a failure.
+            let is_survey = trial.then.as_ref().is_some_and(|then| !then.record.point.is_undo());
+            let orders = Orders { is_survey, strikes, clean: self.results.clean.records.clone(), ..Orders::default() };
             let shows_events = selection.is_single() && selection.wants(&trial);
             let ran = self.runner.run(orders, (self.systems, &self.results.clean.before), timeout, shows_events).await?;
             let state = self.state(&ran).await;
@@ -133,7 +138,9 @@ impl Sequence<'_, '_> {
                 &format!("{kind} {:width$}/{count}  {:<9}  {trial} ({})", number + 1, outcome.name(), span(ran.took)),
             );
             let is_undone = outcome == Outcome::Passed && matches!(ran.end, End::Failed(_));
-            self.results.tried.push(Tried { trial, outcome, is_undone, records: ran.records, took: ran.took });
+            self.results.tried.push(Tried { trial, outcome, is_undone, records: ran.records, struck_at: ran.struck_at, took: ran.took });
+            stuck = if matches!(ran.end, End::Stuck(_)) { stuck + 1 } else { 0 };
+            unless((stuck == STUCK_MAX).then(|| format!("{STUCK_MAX} runs in a row have not ended")))?;
         }
         Ok(())
     }

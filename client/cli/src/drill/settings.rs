@@ -31,7 +31,7 @@ For each step, the drill tries a repetition, a failure before and after its effe
 It compares what --observe prints with a clean run, or with the state before it.
 The flags can be in a file beside the workflow, such as order.drill.yaml.
 
-Exit codes: 0 valid, 1 violated or an error, 3 unknown.
+Exit codes: 0 valid, 1 violated or an error, 2 wrong usage, 3 unknown.
 
 Examples:
   quorus drill order.yaml --input n=1 --reset ./reset.sh --observe ./balances.sh
@@ -101,6 +101,7 @@ struct File {
     api_version: String,
     kind: String,
     files: Vec<String>,
+    workdir: Option<String>,
     workflow: Option<String>,
     input: Option<Value>,
     input_file: Option<String>,
@@ -128,6 +129,8 @@ struct Signal {
 pub(super) struct Settings {
     /// The file that was read.
     pub(super) file: Option<PathBuf>,
+    /// The folder in which all commands run.
+    workdir: Option<PathBuf>,
     pub(super) paths: Vec<String>,
     pub(super) workflow: Option<String>,
     pub(super) input: Input,
@@ -187,6 +190,7 @@ impl Settings {
         hosts.iter().try_for_each(|host| check_host(host))?;
         let junit = args.junit.map(|path| writable(&path)).transpose()?;
         let settings = Self {
+            workdir: path.as_ref().map(|_| relative(&file.workdir.unwrap_or_else(|| ".".to_owned()))),
             paths: [args.paths, further].concat(),
             workflow: args.workflow.or(file.workflow),
             input: args.input.read()?.or(whole),
@@ -210,9 +214,9 @@ impl Settings {
         Ok((settings, args.local))
     }
 
-    /// Changes to the folder of the file, in which all commands run. The paths of flags keep their meaning.
+    /// Changes to the folder in which all commands run. The paths of flags keep their meaning.
     pub(super) fn enter_folder(&self, local: &mut LocalArgs) -> Result<(), Failure> {
-        let Some(folder) = self.file.as_deref().and_then(Path::parent).filter(|folder| *folder != Path::new("")) else { return Ok(()) };
+        let Some(folder) = &self.workdir else { return Ok(()) };
         let engine = local.engine.as_mut().filter(|engine| engine.components().count() > 1);
         for path in [local.secrets_dir.as_mut(), local.profiles.as_mut(), engine].into_iter().flatten() {
             *path = std::path::absolute(&*path)?;
@@ -224,7 +228,8 @@ impl Settings {
 impl File {
     fn read(path: &Path) -> Result<Self, Failure> {
         let wrong = |why: String| Failure::usage(format!("{}: {why}", path.display()));
-        let file: Self = serde_saphyr::from_str(&read::file(path)?).map_err(|error| wrong(error.to_string()))?;
+        let file: Self = serde_saphyr::from_str(&read::file(path)?)
+            .map_err(|error| wrong(error.to_string().replace(", set DuplicateKeyPolicy in Options if acceptable", "")))?;
         if file.api_version != quorus_language::API_VERSION || file.kind != "Drill" {
             return Err(wrong(format!("expected `api_version: {}` and `kind: Drill`", quorus_language::API_VERSION)));
         }
@@ -276,8 +281,10 @@ fn check_host(host: &str) -> Result<(), Failure> {
     Err(Failure::usage(format!("`{host}` is no host")).hint("write one name or address without a port, such as localhost or 10.0.0.7"))
 }
 
-/// Empties the file now: after the drill, a wrong path would lose its result, and an old file would pass for its result.
+/// Tries the path now, and removes the file: after the drill, a wrong path would lose its result, and an old file would pass for its result.
 fn writable(path: &Path) -> Result<PathBuf, Failure> {
-    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::File::create(path));
+    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::write(path, ""));
+    // A device such as /dev/stdout stays.
+    let created = created.and_then(|()| if path.symlink_metadata()?.is_file() { std::fs::remove_file(path) } else { Ok(()) });
     created.and_then(|_| std::path::absolute(path)).map_err(|error| Failure::usage(format!("--junit {}: {error}", path.display())))
 }

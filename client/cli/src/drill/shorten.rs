@@ -1,19 +1,24 @@
 //! Shortens the waits and retries of a definition, so that a drill can execute it many times.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use quorus_sdk::v1::{self, compensation, step::Kind, wait_step::When};
+use quorus_language::applying::Definition;
+use quorus_sdk::v1::{self, any_definition, compensation, step::Kind, task_suspended::Time, wait_step::When};
 
 /// The type of the failures that a drill causes. It stands for a step whose attempts are used up: the step does not retry it, but
 /// a container around it does.
 pub(super) const FAILURE_TYPE: &str = "DrillFailure";
 /// A gate can't look more often. An answer to a signal needs some time, too.
-pub(super) const SECOND: Duration = Duration::from_secs(1);
+const SECOND: Duration = Duration::from_secs(1);
+/// The drill has to see a step wait, so that it can cancel the run then.
+const WAIT_MIN: Duration = Duration::from_millis(150);
+/// The concurrency of a limit that has none.
+const NO_LIMIT: u32 = 1_000;
 
 /// No wait, pause or interval is longer than `max` afterwards. `answered` are the signals that the drill sends.
 pub(super) fn workflow(workflow: &mut v1::Workflow, max: Duration, answered: &[&str]) {
     let Some(spec) = &mut workflow.spec else { return };
-    let shorten = Shorten { max, answered };
+    let shorten = Shorten { max, answered, is_in_race: false };
     // A budget for all runs of an hour would be used up by the drill.
     spec.budget.take_if(|budget| !matches!(budget.per(), v1::BudgetPer::Unspecified | v1::BudgetPer::Run));
     spec.defaults.get_or_insert_default().retry.get_or_insert_default();
@@ -22,7 +27,23 @@ pub(super) fn workflow(workflow: &mut v1::Workflow, max: Duration, answered: &[&
     [&mut spec.steps, &mut spec.finally, &mut spec.on_attention].into_iter().chain(templates).for_each(|steps| shorten.steps(steps));
 }
 
+/// Leaves only the concurrency of a limit. The runs of a drill would use up a rate or a budget, and open a breaker.
+pub(super) fn limit(definition: &mut Definition) {
+    if let Some(any_definition::Definition::Limit(mut limit)) = definition.any().definition
+        && let Some(spec) = &mut limit.spec
+    {
+        (spec.rate, spec.budget, spec.breaker, spec.min_concurrency) = (None, None, None, 0);
+        if spec.concurrency == 0 {
+            spec.concurrency = NO_LIMIT;
+        }
+        *definition = Definition::of(&limit);
+    }
+}
+
+#[derive(Clone, Copy)]
 struct Shorten<'a> {
+    /// A shorter wait would win the race.
+    is_in_race: bool,
     max: Duration,
     answered: &'a [&'a str],
 }
@@ -45,18 +66,19 @@ impl Shorten<'_> {
                 }
             }
             match &mut step.kind {
+                Some(Kind::Wait(_) | Kind::Signal(_)) if self.is_in_race => {}
                 Some(Kind::Wait(wait)) => {
                     let fixed = if let Some(When::For(time)) = wait.when { Duration::try_from(time).ok() } else { None };
-                    wait.when = fixed.unwrap_or(self.max).min(self.max).try_into().ok().map(When::For);
+                    wait.when = fixed.unwrap_or(self.max).min(self.max).max(WAIT_MIN).try_into().ok().map(When::For);
                 }
                 Some(Kind::Signal(signal)) if !self.answered.contains(&signal.name.as_str()) => {
                     if !std::mem::take(&mut step.timeout_expression).is_empty() {
-                        step.timeout = self.max.try_into().ok();
+                        step.timeout = self.max.max(WAIT_MIN).try_into().ok();
                     }
-                    cap(&mut step.timeout, self.max);
+                    cap(&mut step.timeout, self.max.max(WAIT_MIN));
                 }
                 Some(Kind::Gate(gate)) => self.gate(gate),
-                Some(Kind::Group(group)) => self.steps(&mut group.steps),
+                Some(Kind::Group(group)) => Self { is_in_race: self.is_in_race || group.race, ..*self }.steps(&mut group.steps),
                 Some(Kind::ForEach(each)) => {
                     cap(&mut each.stagger, self.max);
                     self.steps(&mut each.steps);
@@ -101,5 +123,20 @@ fn give_up_at_once(retry: &mut Option<v1::RetryPolicy>) {
 fn cap(time: &mut Option<prost_types::Duration>, max: Duration) {
     if time.and_then(|time| Duration::try_from(time).ok()).is_some_and(|time| time > max) {
         *time = max.try_into().ok();
+    }
+}
+
+/// Shortens the wait of a durable function.
+pub(super) fn suspension(wait: &mut v1::TaskSuspended, max: Duration) {
+    let max = if wait.signals.is_empty() { max } else { max.max(SECOND) };
+    let time = match wait.time {
+        Some(Time::ForMs(ms)) => Duration::from_millis(ms),
+        Some(Time::Until(until)) => {
+            SystemTime::try_from(until).ok().and_then(|until| until.duration_since(SystemTime::now()).ok()).unwrap_or_default()
+        }
+        None => return,
+    };
+    if time > max {
+        wait.time = Some(Time::ForMs(max.as_millis().try_into().unwrap_or(u64::MAX)));
     }
 }

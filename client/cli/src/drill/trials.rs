@@ -2,19 +2,21 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use quorus_engine::Role;
+use quorus_engine::{BuiltIn, PlannedKind, Role};
 
-use super::point::{Fault, Part, Record, Strike, row_of_step};
+use super::point::{Fault, Kind, Part, Record, Strike, row_of_step};
 use crate::{base::Failure, definitions::definition::Resource, trial::setup::Setup};
 
 /// The name under which `--only` and `--skip` know all repetitions of an undo.
 const REPEAT_UNDO: &str = "repeat-undo";
 
-/// A step of a definition that executes a task.
+/// A step of a definition that executes a task or waits.
 #[derive(Clone, Debug)]
 pub(super) struct Planned {
     pub(super) row: String,
     pub(super) only_reads: bool,
+    /// True for an `http` step that its `retry` repeats after a timeout, even with `on_crash: fail`.
+    pub(super) is_retried_call: bool,
     /// False for the steps of `finally` and `on_attention`, whose failures undo nothing.
     pub(super) is_body: bool,
 }
@@ -45,7 +47,16 @@ pub(super) fn planned(setup: &Setup) -> Vec<Planned> {
         let Some(resource @ Resource::Workflow { loaded, .. }) = found else { continue };
         for step in loaded.plan.steps.iter().filter(|step| !matches!(step.role, Role::Compensation { .. } | Role::Guard { .. })) {
             let (row, is_body) = (row_of_step(prefix, &step.id), step.role == Role::Body);
-            steps.extend(step.kind.task().map(|task| Planned { row, only_reads: step.read_only || task.only_reads, is_body }));
+            let task = step.kind.task();
+            let is_retried_call = task.is_some_and(|task| task.builtin == Some(BuiltIn::Http) && task.retry.max_attempts > 1);
+            if task.is_some() || matches!(step.kind, PlannedKind::Wait(_) | PlannedKind::Signal(_) | PlannedKind::Approval(_)) {
+                steps.push(Planned {
+                    row,
+                    only_reads: step.read_only || task.is_none_or(|task| task.only_reads),
+                    is_retried_call,
+                    is_body,
+                });
+            }
         }
         for child in resource.children() {
             if !workflows.contains(&(child, child)) {
@@ -142,7 +153,7 @@ impl Selection {
             let is_new = |record: &&Record| !clean.iter().any(|other| other.point.origin() == record.point.origin());
             // The undo of a step without an effect has nothing to do, so its repetition would prove nothing.
             let is_idle = |record: &Record| base.first.fault == Fault::FailBefore && base.first.record.point.row() == record.point.row();
-            for record in records.iter().filter(is_new).filter(|record| !record.is_once && !record.is_gate && !is_idle(record)) {
+            for record in records.iter().filter(is_new).filter(|record| !record.is_once && record.kind == Kind::Task && !is_idle(record)) {
                 let then = Some(Strike { fault: Fault::Repeat, record: record.clone() });
                 let trial = Trial { first: base.first.clone(), then };
                 // An undo has most to do after its own step has succeeded.
@@ -161,12 +172,14 @@ impl Selection {
 
 fn faults(record: &Record, step: Option<&Planned>) -> Vec<Fault> {
     let only_reads = step.is_some_and(|step| step.only_reads) && record.changes.is_empty();
-    let can_fail = step.is_none_or(|step| step.is_body) && !record.point.is_undo() && record.point.part != Part::Checkpoint;
+    let can_fail = step.is_none_or(|step| step.is_body) && !record.point.is_undo() && !matches!(record.point.part, Part::Checkpoint { .. });
+    let has_effect = record.kind == Kind::Task && !only_reads;
     let applies = |fault: &Fault| match fault {
-        Fault::Repeat => !record.is_once && !record.is_gate && !only_reads,
+        _ if record.kind == Kind::Wait => *fault == Fault::Cancel && can_fail,
+        Fault::Repeat => has_effect && !record.is_once,
         // For the first call of a function, this is the failure before its task.
-        Fault::FailBefore => can_fail && (record.point.part == Part::End || record.entries_before > 0),
-        Fault::FailAfter | Fault::Cancel => can_fail && !record.is_gate && !only_reads,
+        Fault::FailBefore => can_fail && (record.point.part == Part::End || record.entries.start > 0),
+        Fault::FailAfter | Fault::Cancel => can_fail && has_effect,
     };
     Fault::ALL.into_iter().filter(applies).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader, Write as _},
+    io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpListener,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -196,6 +196,40 @@ fn a_child_run_that_is_not_undone() {
 }
 
 #[test]
+fn a_cancellation_during_a_last_wait_finds_a_child_run_that_is_not_undone() {
+    for last in [json!({"id": "last", "approval": {"approvers": ["ops"]}}), json!({"id": "last", "wait": {"for": "1h"}})] {
+        let child = json!({"id": "ship", "workflow": {"name": "shipping"}});
+        let drill = Drill::of(&[workflow("order", vec![child, last]), workflow("shipping", vec![good("label")])]);
+        let report = drill.report(&["--approve"], "violated");
+        assert_eq!((row(&report, "shipping/label")[1].as_str(), row(&report, "last")[1].as_str()), ("no", "see shipping/label"));
+    }
+}
+
+#[test]
+fn a_step_that_keeps_an_earlier_one_from_being_undone() {
+    let flag = step("flag", "touch state/flag", "test ! -e state/final && rm -f state/flag");
+    Drill::of(&[workflow("order", vec![flag, step("fix", "touch state/final", "")])]).finds("fix is not undone", "an earlier step");
+}
+
+#[test]
+fn a_deadline_in_a_race_is_not_shortened_and_limits_are_not_used_up() {
+    let work = with(step("work", "sleep 0.3; touch state/done", "rm -f state/done"), &["limits"], json!(["rare"]));
+    let race = json!({"id": "race", "group": {"race": true, "steps": [work, {"id": "deadline", "wait": {"for": "30m"}}]}});
+    let spec = json!({"rate": {"count": 1, "per": "1h"}, "on_exceeded": "fail"});
+    let limit = json!({"api_version": "quorus/v1", "kind": "Limit", "metadata": {"name": "rare"}, "spec": spec});
+    let report = Drill::of(&[workflow("order", vec![race]), limit]).report(&["--only", "repeat"], "valid");
+    assert_eq!(row(&report, "work")[0], "yes");
+}
+
+#[test]
+fn secrets_are_masked_in_findings() {
+    let drill = Drill::around(step("login", "echo ${secrets.token} >>state/sessions", "rm -f state/sessions"));
+    let output = drill.command(&["--only", "repeat"]).env("QUORUS_SECRET_TOKEN", "hunter2-hunter2").output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("+ state/sessions:***") && !text.contains("hunter2"), "{text}");
+}
+
+#[test]
 fn a_retry_around_a_step_gives_it_a_new_key() {
     let drill = |key: &str| {
         let charge = step("charge", &format!("touch state/paid-{key}"), "");
@@ -266,7 +300,7 @@ fn loops_are_sampled_and_waits_are_answered_or_shortened() {
     order["spec"]["on_failure"] = json!("hold");
     let report = Drill::of(&[order]).report(&["--approve", "--signal", r#"go=["a", "b", "c", "d"]"#], "valid");
     assert_eq!(row(&report, "patch"), ["yes", "yes", "yes", "2 of 4 executions tried"]);
-    assert_eq!(row(&report, "rarely"), ["not tried", "not tried", "-", "the clean run does not execute it"]);
+    assert_eq!(row(&report, "rarely"), ["not tried", "not tried", "-", "the clean run does not execute it, or it fails there"]);
 }
 
 #[test]
@@ -276,11 +310,15 @@ fn http_steps_are_drilled_and_call_only_allowed_hosts() {
         |path: &str| json!({"method": "POST", "url": format!("http://{}/{path}", listener.local_addr().unwrap()), "allow_private": true});
     let charge = |path: &str| json!({"id": "charge", "http": call(path), "compensate": {"http": call("refund")}});
     let (wrong, right) = (Drill::around(charge("blind")), Drill::around(charge("keyed")));
+    let blind_url = call("blind")["url"].clone();
     let (folders, counted) = ([wrong.path("state"), right.path("state")], calls.clone());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let head: Vec<String> = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
-            let key = head.iter().find_map(|line| line.strip_prefix("idempotency-key: ")).unwrap();
+            let mut reader = BufReader::new(&stream);
+            let head: Vec<String> = (&mut reader).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+            let key = head.iter().find_map(|line| line.strip_prefix("idempotency-key: ")).unwrap_or_default();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            reader.read_exact(&mut vec![0; length.unwrap_or(0)]).unwrap();
             let [blind, keyed] = folders.each_ref().map(|folder| folder.join("paid"));
             match head[0].split(' ').nth(1).unwrap() {
                 "/blind" => fs::write(&blind, fs::read_to_string(&blind).unwrap_or_default() + "10\n").unwrap(),
@@ -296,6 +334,9 @@ fn http_steps_are_drilled_and_call_only_allowed_hosts() {
     }
     assert_eq!(calls.load(Ordering::SeqCst), 0);
     assert_eq!(row(&wrong.report(&["--allow-host", "127.0.0.1"], "violated"), "charge"), ["no", "yes", "yes"]);
+    let event = json!({"type": "paid", "sinks": [{"http": blind_url, "allow_private": true}]});
+    fs::write(wrong.path("x.yaml"), workflow("order", vec![json!({"id": "tell", "emit": event})]).to_string()).unwrap();
+    assert_eq!(row(&wrong.report(&["--allow-host", "127.0.0.1", "--only", "repeat"], "violated"), "tell")[0], "no");
     assert_eq!(row(&right.report(&["--allow-host", "127.0.0.1"], "valid"), "charge"), ["yes", "yes", "yes"]);
 }
 
@@ -340,7 +381,8 @@ fn mistakes_in_the_settings_are_refused_before_anything_is_executed() {
 fn no_process_is_left_after_ctrl_c_or_a_kill() {
     for signal in ["INT", "KILL"] {
         let drill = Drill::around(step("slow", "touch begun; sleep 600", ""));
-        let flags = ["--worker", "trap '' TERM; sleep 600 & sleep 600", "--reset", "rm -rf state; mkdir state; sleep 600 &"];
+        let flags =
+            ["--junit", "x.xml", "--worker", "trap '' TERM; sleep 600 & sleep 600", "--reset", "rm -rf state; mkdir state; sleep 600 &"];
         let mut child = drill.command(&flags).stderr(Stdio::null()).spawn().unwrap();
         until("the step did not begin", || drill.path("begun").exists());
         let folder = drill.0.path().canonicalize().unwrap();
@@ -356,7 +398,21 @@ fn no_process_is_left_after_ctrl_c_or_a_kill() {
         let code = child.wait().unwrap().code();
         if signal == "INT" {
             assert_eq!((code, drill.path("state/first").exists()), (Some(130), false), "the systems are reset");
+            assert!(fs::read_to_string(drill.path("x.xml")).unwrap().contains("the drill was interrupted"));
         }
         until("processes or files are left", || processes() == 0 && fs::read_dir(drill.path("tmp")).unwrap().count() == 0);
     }
+}
+
+#[test]
+#[ignore = "needs sqlite"]
+fn the_example_with_a_drill_passes_it() {
+    let (drill, example) = (Drill::of(&[]), Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/etl-partitions"));
+    // The example has its database in /tmp.
+    let own = |name: &str| fs::read_to_string(example.join(name)).unwrap().replace("/tmp/", &format!("{}/", drill.0.path().display()));
+    fs::write(drill.path("x.yaml"), own("workflow.yaml")).unwrap();
+    fs::write(drill.path("x.drill.yaml"), own("workflow.drill.yaml")).unwrap();
+    std::os::unix::fs::symlink(example.join("orders"), drill.path("orders")).unwrap();
+    let report = drill.report(&["--samples", "1", "--max-wait", "10ms"], "valid");
+    assert_eq!(row(&report, "load")[..2], ["yes", "yes"]);
 }
