@@ -71,6 +71,10 @@ impl Workers {
         command.envs(self.program.variables.iter().map(|(name, value)| (name, value)));
         command.env("QUORUS_WORKER_NAME", format!("worker-{number}"));
         command.env("QUORUS_ENDPOINTS", endpoints.join(",")).args(&self.program.arguments).arg("--ledger").arg(self.ledger_of(number));
+        // Faults name workers as their histories do. `quorus worker exec` does not read the variable.
+        if self.program.arguments.get(1).is_some_and(|verb| verb == "exec") && !self.program.arguments.iter().any(|flag| flag == "--name") {
+            command.args(["--name", &format!("worker-{number}")]);
+        }
         let process = Process::start(&format!("worker {number}"), command, &self.log_of(number))?;
         let pid = process.pid();
         self.alive.insert(number, process);

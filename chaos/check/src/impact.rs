@@ -1,6 +1,6 @@
 //! What the faults did to the runs: how many were hit, failed or repeated a step, and the longest pause.
 //!
-//! These are facts, not verdicts. They come from the histories, the faults and, if there are any, the calls of clients.
+//! These are facts, not verdicts. They come from the histories, the faults and, if there are any, the calls of clients and the ledgers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ impl Impact {
         for run in joined.runs.values() {
             impact.add_outcome(run);
             impact.hit += u64::from(joined.windows.iter().any(|window| is_hit(joined, run, window)));
-            impact.add_steps(run, joined.evidence.setup.own_runs.is_some());
+            impact.add_steps(joined, run);
             // Steps of a paused run wait for a person.
             if run.of_type(EventType::RunPaused).next().is_none() {
                 for (step, view) in &run.steps {
@@ -93,11 +93,15 @@ impl Impact {
         }
     }
 
-    fn add_steps(&mut self, run: &RunView<'_>, is_own: bool) {
+    fn add_steps<'e>(&mut self, joined: &Joined<'e>, run: &RunView<'e>) {
+        let is_own = joined.evidence.setup.own_runs.is_some();
         let name = |step: &str| format!("{}/{}", run.record.workflow, path::in_shape(step));
         let (mut repeated, mut compensated) = (BTreeSet::new(), BTreeSet::new());
         for (&step, view) in &run.steps {
-            if view.attempts.windows(2).any(|pair| may_have_acted(&pair[0], is_own)) {
+            // A worker with a mistake can begin one attempt twice, which only its ledger shows.
+            let mut tokens = BTreeSet::new();
+            let began_twice = joined.executions(run.uid(), step).iter().any(|one| one.begin.is_some() && !tokens.insert(one.token));
+            if began_twice || view.attempts.windows(2).any(|pair| may_have_acted(&pair[0], is_own)) {
                 repeated.insert(name(step));
             }
             if view.of_type(EventType::StepEnded).any(|(_, event)| event.step_status() == StepStatus::Succeeded) {
@@ -213,6 +217,16 @@ mod tests {
         scene.push(&run, event(EventType::StepEnded).step("nap"));
         let pause = Impact::of(&scene.evidence()).pause.unwrap();
         assert_eq!((pause.us / 1_000_000, pause.what.as_str()), (4, "step nap of run r went on later than it was due"));
+    }
+
+    #[test]
+    fn an_attempt_that_its_worker_begins_twice_is_a_repeated_step() {
+        let mut scene = Scene::new();
+        let run = scene.start("r", "w");
+        scene.task(&run, "a");
+        let mut evidence = scene.evidence();
+        evidence.ledger.push(evidence.ledger[0].clone());
+        assert_eq!(Impact::of(&evidence).repeated, 1);
     }
 
     #[test]

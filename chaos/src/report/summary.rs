@@ -52,7 +52,7 @@ impl Summary {
         let impact = material.judged.as_ref().map(|_| Impact::of(&material.evidence));
         let violations = material.violated().filter_map(|one| {
             let first = one.violations.first()?;
-            let run = if first.run.is_empty() { String::new() } else { format!(" (run {})", first.run) };
+            let run = if first.run.is_empty() { String::new() } else { format!(", in run {}", first.run) };
             let more = if one.violated > 1 { format!(", and {} more", number(one.violated - 1)) } else { String::new() };
             Some(format!("{}: {}{run}{more}", one.id, first.summary))
         });
@@ -136,7 +136,7 @@ fn figures(material: &Material, impact: &Impact) -> Vec<Figure> {
         None if is_own => "no step had a second attempt after one that may have had an effect".to_owned(),
         None => "no attempt was lost".to_owned(),
         Some(steps) if is_own => steps,
-        Some(_) => "an attempt was lost, and another one followed; I5 checks that a fault explains each".to_owned(),
+        Some(_) => "a step began again after a lost attempt, or an attempt began twice; I5 checks that a fault explains each".to_owned(),
     };
     let hits_workers = material.evidence.faults.iter().any(|fault| fault.kind.starts_with("worker-"));
     let hit =
