@@ -66,6 +66,8 @@ const IN_DOUBT: &str = "A step that has failed has no output, but may have had i
     not by `self.output`.";
 const PREVENTS: &str =
     "After its effect, an earlier step can't be undone. Give it a `compensate`, or mark it with `point_of_no_return: true`.";
+const FINALLY: &str = "A step of `finally` runs after the rollback, and is never undone. Let --observe leave its effect out.";
+const CONTAINER: &str = "The `compensate` of the group or loop around it replaces those of its steps. Let it undo this step, too.";
 const RESTORE: &str = "Let the compensation restore the state. If it rightly leaves traces, such as a refund, judge it with --check.";
 const REPAIR: &str = "Repair the compensation.";
 const UNDO_ONCE: &str = "An undo is repeated like any task. Let it do nothing and succeed if the effect is gone, for example with `rm -f` \
@@ -156,6 +158,15 @@ pub(super) fn culprit(tried: &Tried, all: &[Tried], clean: &[Record]) -> String 
             .unwrap_or_else(|| tried.row());
     }
     let Some(residue) = tried.residue() else { return tried.row() };
+    // If something is left although no step had begun, a step of `finally` has left it.
+    let is_always_left = all.iter().any(|other| {
+        other.residue().is_some() && other.trial.first.fault == Fault::FailBefore && clean.first() == Some(&other.trial.first.record)
+    });
+    if let Some(record) =
+        clean.iter().find(|record| is_always_left && record.is_finally && record.changes.iter().any(|line| line.starts_with('+')))
+    {
+        return record.point.row();
+    }
     let same: Vec<&Tried> = all.iter().filter(|other| other.residue() == Some(residue)).collect();
     let suspects =
         || clean.iter().filter(|record| record.changes.iter().any(|line| residue.contains(line))).map(|record| record.point.row());
@@ -201,6 +212,8 @@ fn remedy(tried: &Tried, violation: &Violation, row: &str, all: &[Tried], clean:
     };
     let (fails_after_effect, fails_after_success) = (shows_the_same(Fault::FailAfter), shows_the_same(Fault::Cancel));
     let is_effect = |record: &Record| !record.point.is_undo() && record.point.row() == row;
+    let is_undo_of_container =
+        |undo: &Record| undo.point.is_undo() && clean.iter().all(|record| record.point.task_row() != undo.point.task_row());
     let is_of_step = |line: &String| clean.iter().any(|record| is_effect(record) && record.changes.contains(line));
     match (tried.question(), violation) {
         (Question::RepeatUndo, _) => UNDO_ONCE,
@@ -227,7 +240,9 @@ fn remedy(tried: &Tried, violation: &Violation, row: &str, all: &[Tried], clean:
         },
         (Question::Undo, Violation::Left { .. }) => match record {
             _ if is_call => ADD_UNDO,
-            Some(record) if own_fault.is_none() && !record.point.execution.workflow.is_empty() => OTHER_RUN,
+            Some(record) if record.is_finally => FINALLY,
+            _ if tried.records.iter().any(is_undo_of_container) => CONTAINER,
+            Some(record) if own_fault.is_none() && !record.point.execution.run.is_empty() => OTHER_RUN,
             Some(record) if !record.has_compensation => ADD_COMPENSATION,
             _ => SKIPPED,
         },

@@ -7,11 +7,11 @@ use quorus_engine::StepId;
 /// One execution of a step. It has the same name in each run, although the ids of runs differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Execution {
-    /// The workflow of a child run. Empty in the run that the drill has started.
-    pub(super) workflow: String,
+    /// The steps that have led to its run, each followed by `/`. Empty in the run that the drill has started.
+    pub(super) run: String,
     /// The step with its items, such as `hosts[2].patch`.
     pub(super) step: StepId,
-    /// Counts the executions with this workflow and step, from 1.
+    /// Counts the executions with this run and step, from 1.
     pub(super) nth: usize,
 }
 
@@ -51,6 +51,8 @@ pub(super) struct Record {
     pub(super) entries: Range<usize>,
     /// True for `on_crash: fail`.
     pub(super) is_once: bool,
+    /// True for a step of `finally`. Only the records of the clean run have it.
+    pub(super) is_finally: bool,
     /// True if the step has a `compensate`.
     pub(super) has_compensation: bool,
     /// The lines that the effect has removed from the observation, or added to it. Only a survey has them.
@@ -60,7 +62,7 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn end_of(execution: Execution, kind: Kind) -> Self {
         let point = Point { execution, part: Part::End };
-        Self { point, kind, entries: 0..0, is_once: false, has_compensation: false, changes: Vec::new() }
+        Self { point, kind, entries: 0..0, is_once: false, is_finally: false, has_compensation: false, changes: Vec::new() }
     }
 
     /// True for two calls of a function that have run side by side.
@@ -90,7 +92,7 @@ pub(super) struct Strike {
 
 impl Execution {
     pub(super) fn has_same_step(&self, other: &Self) -> bool {
-        self.workflow == other.workflow && self.step == other.step
+        self.run == other.run && self.step == other.step
     }
 }
 
@@ -108,13 +110,13 @@ impl Fault {
 }
 
 /// The name of a step in the table, without items.
-pub(super) fn row_of_step(workflow: &str, step: &StepId) -> String {
-    let step = step.undoes().unwrap_or_else(|| step.clone());
-    in_workflow(workflow, step.planned())
+pub(super) fn row_of_step(run: &str, step: &StepId) -> String {
+    without_items(run, &step.undoes().unwrap_or_else(|| step.clone()))
 }
 
-fn in_workflow(workflow: &str, step: &str) -> String {
-    if workflow.is_empty() { step.to_owned() } else { format!("{workflow}/{step}") }
+fn without_items(run: &str, step: &StepId) -> String {
+    let steps: Vec<StepId> = run.split_terminator('/').map(StepId::from).chain([step.clone()]).collect();
+    steps.iter().map(StepId::planned).collect::<Vec<_>>().join("/")
 }
 
 fn numbered(name: &str, nth: usize) -> String {
@@ -128,7 +130,7 @@ impl Point {
 
     /// The row of the task.
     pub(super) fn task_row(&self) -> String {
-        row_of_step(&self.execution.workflow, &self.execution.step)
+        row_of_step(&self.execution.run, &self.execution.step)
     }
 
     /// The row in the table. An undo is in the row of what it undoes.
@@ -141,21 +143,21 @@ impl Point {
         }
     }
 
-    /// Points with the same origin are the same code, in several items, iterations or child runs.
+    /// Points with the same origin are the same code, in several items or iterations.
     pub(super) fn origin(&self) -> (String, Part) {
         let part = match &self.part {
             Part::Call { name, .. } => Part::Call { name: name.clone(), nth: 1 },
             Part::Checkpoint { .. } => Part::Checkpoint { nth: 1 },
             Part::End => Part::End,
         };
-        (in_workflow(&self.execution.workflow, self.execution.step.planned()), part)
+        (without_items(&self.execution.run, &self.execution.step), part)
     }
 }
 
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Execution { workflow, step, nth } = &self.execution;
-        f.write_str(&numbered(&in_workflow(workflow, step.as_str()), *nth))?;
+        let Execution { run, step, nth } = &self.execution;
+        f.write_str(&numbered(&format!("{run}{step}"), *nth))?;
         match &self.part {
             Part::End => Ok(()),
             Part::Checkpoint { nth } => write!(f, "({})", numbered("checkpoint", *nth)),

@@ -48,8 +48,10 @@ pub(super) struct Orders {
 }
 
 /// What the relay waits for. Meanwhile it holds the messages of workers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
+    /// The path of the run with this id. Only its tasks are held.
+    Path(String),
     Observation,
     Cancellation,
 }
@@ -70,6 +72,10 @@ pub(super) struct Relay {
     /// The ids of runs and the idempotency keys, each with a text that is the same in all runs.
     pub(super) ids: BTreeMap<String, String>,
     pub(super) outbox: Vec<Relayed>,
+    /// The path of each run, by its id. See [`Execution::run`].
+    paths: BTreeMap<String, String>,
+    /// The tasks of runs without a known path.
+    unplaced: Vec<Delivery>,
     /// By idempotency key.
     tasks: BTreeMap<String, Task>,
     /// The key of each attempt that a worker executes, by lease.
@@ -106,18 +112,32 @@ enum Pause {
 
 impl Relay {
     pub(super) fn new(orders: Orders) -> Self {
-        Self { ids: BTreeMap::from([(orders.run_id.clone(), "<run>".to_owned())]), orders, ..Self::default() }
+        let [ids, paths] = ["<run>", ""].map(|text| BTreeMap::from([(orders.run_id.clone(), text.to_owned())]));
+        Self { ids, paths, orders, ..Self::default() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.attempts.is_empty() && self.turns.is_empty()
+        self.attempts.is_empty() && self.turns.is_empty() && self.unplaced.is_empty()
     }
 
     pub(super) fn wish(&self) -> Option<Wish> {
+        if let Some(delivery) = self.unplaced.first() {
+            return Some(Wish::Path(delivery.task.run_id.clone()));
+        }
         match self.pause.as_ref()? {
             Pause::Observation => Some(Wish::Observation),
             Pause::Cancellation { until, .. } => until.is_none().then_some(Wish::Cancellation),
         }
+    }
+
+    pub(super) fn path(&self, run_id: &str) -> Option<String> {
+        self.paths.get(run_id).cloned()
+    }
+
+    pub(super) fn set_path(&mut self, run_id: &str, path: String, now: Instant) {
+        self.paths.insert(run_id.to_owned(), path);
+        std::mem::take(&mut self.unplaced).into_iter().for_each(|delivery| self.arrive(delivery, now));
+        self.tick(now);
     }
 
     /// The observation has these changes. They count for all attempts that run.
@@ -134,13 +154,13 @@ impl Relay {
         self.tick(now);
     }
 
-    /// Notes that a step of a run waits. Returns true if the run must be cancelled now.
-    pub(super) fn waits(&mut self, run: &v1::Run, step: &str) -> bool {
-        let place = (run.run_id.clone(), StepId::from(step));
+    /// Notes that a step waits in a run with a known path. Returns true if the run must be cancelled now.
+    pub(super) fn waits(&mut self, run_id: &str, step: &str) -> bool {
+        let place = (run_id.to_owned(), StepId::from(step));
         if self.waits.contains_key(&place) {
             return false;
         }
-        let execution = self.next_execution(&run.run_id, &run.workflow, step, self.waits.values());
+        let execution = self.next_execution(run_id, step, self.waits.values());
         self.waits.insert(place, execution.clone());
         let record = Record::end_of(execution, Kind::Wait);
         let is_struck = take_fault(&mut self.orders.strikes, &record.point).is_some();
@@ -148,9 +168,8 @@ impl Relay {
         is_struck
     }
 
-    fn next_execution<'e>(&self, run_id: &str, workflow: &str, step: &str, earlier: impl Iterator<Item = &'e Execution>) -> Execution {
-        let workflow = if run_id == self.orders.run_id { String::new() } else { workflow.to_owned() };
-        let first = Execution { workflow, step: step.into(), nth: 1 };
+    fn next_execution<'e>(&self, run_id: &str, step: &str, earlier: impl Iterator<Item = &'e Execution>) -> Execution {
+        let first = Execution { run: self.path(run_id).unwrap_or_default(), step: step.into(), nth: 1 };
         Execution { nth: 1 + earlier.filter(|other| other.has_same_step(&first)).count(), ..first }
     }
 
@@ -250,7 +269,10 @@ impl Relay {
                 }
             }
             // The worker gives back a task that it never had.
-            Response::Cancel(cancel) => self.turns.retain(|(_, delivery)| delivery.task.lease != cancel.lease),
+            Response::Cancel(cancel) => {
+                self.turns.retain(|(_, delivery)| delivery.task.lease != cancel.lease);
+                self.unplaced.retain(|delivery| delivery.task.lease != cancel.lease);
+            }
             _ => {}
         }
         let is_awaited = matches!((&response, &self.pause), (Response::Cancel(cancel), Some(Pause::Cancellation { lease, .. })) if cancel.lease == *lease);
@@ -261,6 +283,9 @@ impl Relay {
     }
 
     fn arrive(&mut self, mut delivery: Delivery, now: Instant) {
+        if !self.paths.contains_key(&delivery.task.run_id) {
+            return self.unplaced.push(delivery);
+        }
         let (session, given) = (delivery.session, &mut delivery.task);
         if self.ended.contains_key(&given.lease) {
             return self.send_ending(session, &given.lease);
@@ -291,7 +316,7 @@ impl Relay {
     /// Notes the first attempt of an execution.
     fn note(&mut self, given: &v1::Task) {
         let earlier = self.tasks.values().map(|task| &task.end.point.execution);
-        let execution = self.next_execution(&given.run_id, &given.workflow, &given.step, earlier);
+        let execution = self.next_execution(&given.run_id, &given.step, earlier);
         let [is_http, is_gate] = [BuiltIn::Http, BuiltIn::Gate].map(|kind| given.r#type == kind.task_type());
         let is_http_once = || {
             let request = given.input.as_ref().and_then(|input| serde_json::from_slice::<serde_json::Value>(&input.data).ok());

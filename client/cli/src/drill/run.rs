@@ -133,6 +133,7 @@ impl Runner<'_> {
     async fn grant_wishes(&self, run_id: &str, systems: &mut Systems<'_>, last: &mut String) -> Result<Result<(), String>, Failure> {
         self.link.with(|relay| relay.tick(Instant::now()));
         match self.link.with(|relay| relay.wish()) {
+            Some(Wish::Path(run_id)) => drop(self.path(&run_id).await?),
             Some(Wish::Observation) => {
                 let state = match systems.observe().await {
                     Ok(state) => self.link.with(|relay| judge::without_ids(&state, &relay.ids)),
@@ -151,6 +152,25 @@ impl Runner<'_> {
         Ok(Ok(()))
     }
 
+    /// The steps that have led to a run. The order in which child runs begin differs in each trial, so it can't name them.
+    async fn path(&self, run_id: &str) -> Result<String, Failure> {
+        if let Some(path) = self.link.with(|relay| relay.path(run_id)) {
+            return Ok(path);
+        }
+        let v1::Run { parent, workflow, .. } = self.outline(run_id).await?;
+        let path = match parent {
+            None => format!("{workflow}/"),
+            Some(v1::RunParent { run_id, step, .. }) => {
+                let is_function =
+                    self.outline(&run_id).await?.steps.iter().any(|state| state.step == step && state.kind == KindName::Task.name());
+                let above = Box::pin(self.path(&run_id)).await?;
+                if is_function { format!("{above}{step}/{workflow}/") } else { format!("{above}{step}/") }
+            }
+        };
+        self.link.with(|relay| relay.set_path(run_id, path.clone(), Instant::now()));
+        Ok(path)
+    }
+
     async fn cancel(&self, run_id: &str) -> Result<(), Failure> {
         let request = v1::CancelRunRequest { run_id: run_id.to_owned(), reason: REASON.to_owned(), ..Default::default() };
         unless_ended(self.client.cancel_run(request).await)
@@ -165,8 +185,9 @@ impl Runner<'_> {
             return Ok(run.ended_at.map(|_| end));
         }
         for run in &open {
+            let path = self.path(&run.run_id).await?;
             if run.status() == RunStatus::NeedsAttention {
-                if let Some(end) = self.attend(run, &progress.run_id).await? {
+                if let Some(end) = self.attend(run, &path).await? {
                     return Ok(Some(end));
                 }
                 continue;
@@ -174,7 +195,7 @@ impl Runner<'_> {
             let waits = |state: &&v1::StepState| matches!(state.status(), v1::StepStatus::Awaiting | v1::StepStatus::Waiting);
             for state in self.outline(&run.run_id).await?.steps.iter().filter(waits) {
                 let is_own_step = state.journal.is_none() && WAITS.iter().any(|kind| state.kind == kind.name());
-                if is_own_step && self.link.with(|relay| relay.waits(run, &state.step)) {
+                if is_own_step && self.link.with(|relay| relay.waits(&run.run_id, &state.step)) {
                     return self.cancel(&progress.run_id).await.map(|()| None);
                 }
                 if state.approval.is_none() && signals_of(state).next().is_none() {
@@ -211,7 +232,7 @@ impl Runner<'_> {
     }
 
     /// Compensates a run that is held, as a person would. Any other cause of attention ends the trial.
-    async fn attend(&self, run: &v1::Run, root: &str) -> Result<Option<End>, Failure> {
+    async fn attend(&self, run: &v1::Run, path: &str) -> Result<Option<End>, Failure> {
         let (mut request, mut last) = (v1::GetRunHistoryRequest { run_id: run.run_id.clone(), ..Default::default() }, None);
         loop {
             let page = self.client.run_history(request.clone()).await?;
@@ -231,11 +252,11 @@ impl Runner<'_> {
         if event.outcome == AttentionCause::NoReturn.name() {
             return Ok(Some(End::NoReturn(run.failure.clone().unwrap_or_default())));
         }
-        let (workflow, step) = (if run.run_id == root { "" } else { &run.workflow }, StepId::from(event.step.as_str()));
+        let step = StepId::from(event.step.as_str());
         let failure = event.failure.unwrap_or_default();
         Ok(Some(match failure.r#type.as_str() {
             "QuorusAddressRefused" => End::Stuck(format!("`{step}` has failed: {}", text::failure(Some(&failure)))),
-            _ => End::UndoFailed { row: row_of_step(workflow, &step), failure },
+            _ => End::UndoFailed { row: row_of_step(path, &step), failure },
         }))
     }
 

@@ -86,10 +86,13 @@ impl Sequence<'_, '_> {
             return Err("--check also passes with all effects of a run; it must fail while an effect is left".to_owned().into());
         }
         self.reset().await?;
-        let (survey, again) = self.clean_run("clean run, observed after each step", true).await?;
+        let (mut survey, again) = self.clean_run("clean run, observed after each step", true).await?;
         unless(judge::instability("two runs without a fault end differently", &after, &again))?;
         if survey.records.iter().all(|record| record.changes.is_empty()) {
             return Err("no step changes what --observe prints; let it print the state that the steps change".to_owned().into());
+        }
+        for record in &mut survey.records {
+            record.is_finally = self.steps.iter().any(|step| !step.is_body && step.row == record.point.task_row());
         }
         (self.results.clean.after, self.results.clean.records) = (after, survey.records);
         Ok(first.took)

@@ -36,35 +36,35 @@ pub(super) struct Selection {
     pub(super) skip: Vec<String>,
 }
 
-/// The steps of the started workflow, and of those that it can start.
+/// The steps of the started workflow, and of the child runs that its `workflow` steps start.
 pub(super) fn planned(setup: &Setup) -> Vec<Planned> {
     let mut steps = Vec::new();
-    let mut workflows = vec![("", setup.workflow.name.as_str())];
-    let mut next = 0;
-    while let Some(&(prefix, name)) = workflows.get(next) {
-        next += 1;
-        let found = setup.resources.iter().find(|resource| resource.name().kind.is_workflow() && resource.name().name == name);
-        let Some(resource @ Resource::Workflow { loaded, .. }) = found else { continue };
-        for step in loaded.plan.steps.iter().filter(|step| !matches!(step.role, Role::Compensation { .. } | Role::Guard { .. })) {
-            let (row, is_body) = (row_of_step(prefix, &step.id), step.role == Role::Body);
-            let task = step.kind.task();
-            let is_retried_call = task.is_some_and(|task| task.builtin == Some(BuiltIn::Http) && task.retry.max_attempts > 1);
-            if task.is_some() || matches!(step.kind, PlannedKind::Wait(_) | PlannedKind::Signal(_) | PlannedKind::Approval(_)) {
-                steps.push(Planned {
-                    row,
-                    only_reads: step.read_only || task.is_none_or(|task| task.only_reads),
-                    is_retried_call,
-                    is_body,
-                });
+    add_planned(setup, &[&setup.workflow.name], ("", true), &mut steps);
+    steps
+}
+
+/// Adds the steps of the last of `workflows`. The others have led to it, by the path `run`.
+fn add_planned(setup: &Setup, workflows: &[&String], (run, is_body): (&str, bool), steps: &mut Vec<Planned>) {
+    let found = setup.resources.iter().find_map(|resource| match resource {
+        Resource::Workflow { loaded, .. } if workflows.last() == Some(&&loaded.plan.name) => Some(&loaded.plan.steps),
+        _ => None,
+    });
+    for step in found.into_iter().flatten().filter(|step| !matches!(step.role, Role::Compensation { .. } | Role::Guard { .. })) {
+        let (row, is_body) = (row_of_step(run, &step.id), is_body && step.role == Role::Body);
+        match &step.kind {
+            PlannedKind::Task(task) => {
+                let is_retried_call = task.builtin == Some(BuiltIn::Http) && task.retry.max_attempts > 1;
+                steps.push(Planned { row, only_reads: step.read_only || task.only_reads, is_retried_call, is_body });
             }
-        }
-        for child in resource.children() {
-            if !workflows.contains(&(child, child)) {
-                workflows.push((child, child));
+            PlannedKind::Wait(_) | PlannedKind::Signal(_) | PlannedKind::Approval(_) => {
+                steps.push(Planned { row, only_reads: true, is_retried_call: false, is_body });
             }
+            PlannedKind::Workflow(child) if !workflows.contains(&&child.name) => {
+                add_planned(setup, &[workflows, &[&child.name]].concat(), (&format!("{row}/"), is_body), steps);
+            }
+            _ => {}
         }
     }
-    steps
 }
 
 impl Trial {
@@ -91,7 +91,7 @@ impl Selection {
     /// Refuses a name that is certainly wrong, before anything is executed.
     pub(super) fn check(&self, steps: &[Planned]) -> Result<(), Failure> {
         let kinds: Vec<&str> = Fault::ALL.iter().map(|fault| fault.name()).chain([REPEAT_UNDO]).collect();
-        let is_step = |name: &str| steps.iter().any(|step| step.row == name.split('(').next().unwrap_or(name));
+        let is_step = |name: &str| steps.iter().any(|step| name.split(['(', '/']).next() == step.row.split('/').next());
         let is_trial = |name: &str| name.split_once(':').is_some_and(|(kind, _)| kinds.contains(&kind));
         match self.only.iter().chain(&self.skip).find(|name| !kinds.contains(&name.as_str()) && !is_step(name) && !is_trial(name)) {
             None => Ok(()),
@@ -131,6 +131,8 @@ impl Selection {
     pub(super) fn first_trials(&self, clean: &[Record], steps: &[Planned]) -> Vec<Trial> {
         let mut by_origin = BTreeMap::<_, Vec<&Record>>::new();
         clean.iter().for_each(|record| by_origin.entry(record.point.origin()).or_default().push(record));
+        // Items that run side by side end in any order. This is the order of their numbers.
+        by_origin.values_mut().for_each(|all| all.sort_by_cached_key(|record| (record.point.to_string().len(), record.point.clone())));
         let mut trials = Vec::new();
         for record in clean {
             let all = &by_origin[&record.point.origin()];

@@ -10,6 +10,7 @@ use std::{
     io::{self, Read as _, Seek as _},
     path::{Path, PathBuf},
     process::Stdio,
+    time::Duration,
 };
 
 use quorus_sdk::{Client, v1};
@@ -27,6 +28,8 @@ use crate::{
 };
 
 const NODE: &str = "quorusd";
+/// After this time, the node counts as frozen, and is killed.
+const NODE_ENDS_WITHIN: Duration = Duration::from_secs(20);
 /// How many of the children's last log lines an error shows.
 const LOG_LINES_SHOWN: usize = 20;
 
@@ -199,8 +202,11 @@ impl Local {
     pub(crate) async fn stop(&mut self) {
         while let Some(mut child) = self.children.pop() {
             drop(child.stdin.take());
-            // Waiting fails only for a process that is gone.
-            let _ = child.wait().await;
+            let patience = if self.children.is_empty() { NODE_ENDS_WITHIN } else { Duration::MAX };
+            if tokio::time::timeout(patience, child.wait()).await.is_err() {
+                // Killing fails only for a process that is gone.
+                let _ = child.kill().await;
+            }
         }
     }
 

@@ -191,7 +191,7 @@ fn a_child_run_that_is_not_undone() {
         let child = json!({"id": "ship", "workflow": {"name": "shipping", "compensate_child": undoes}});
         Drill::of(&[workflow("order", vec![good("first"), child, good("last")]), workflow("shipping", vec![good("label")])])
     };
-    drill(false).finds("shipping/label is not undone", "compensate_child");
+    drill(false).finds("ship/label is not undone", "compensate_child");
     drill(true).passes();
 }
 
@@ -201,7 +201,7 @@ fn a_cancellation_during_a_last_wait_finds_a_child_run_that_is_not_undone() {
         let child = json!({"id": "ship", "workflow": {"name": "shipping"}});
         let drill = Drill::of(&[workflow("order", vec![child, last]), workflow("shipping", vec![good("label")])]);
         let report = drill.report(&["--approve"], "violated");
-        assert_eq!((row(&report, "shipping/label")[1].as_str(), row(&report, "last")[1].as_str()), ("no", "see shipping/label"));
+        assert_eq!((row(&report, "ship/label")[1].as_str(), row(&report, "last")[1].as_str()), ("no", "see ship/label"));
     }
 }
 
@@ -227,6 +227,26 @@ fn secrets_are_masked_in_findings() {
     let output = drill.command(&["--only", "repeat"]).env("QUORUS_SECRET_TOKEN", "hunter2-hunter2").output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("+ state/sessions:***") && !text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn child_runs_side_by_side_are_told_apart() {
+    let child = |n: u32| json!({"id": format!("k{n}"), "workflow": {"name": "kid"}, "with": n});
+    let all = json!({"id": "all", "group": {"steps": [child(1), child(2), child(3)]}});
+    let work = step("work", "touch state/${input}; test ${input} != 2 || echo >>state/2", "");
+    let drill = Drill::of(&[workflow("order", vec![all]), workflow("kid", vec![work])]);
+    let report = drill.report(&["--only", "repeat"], "violated");
+    assert_eq!(["k1/work", "k2/work", "k3/work"].map(|step| row(&report, step)[0].clone()), ["yes", "no", "yes"]);
+    drill.report(&["--only", "repeat:k2/work"], "violated");
+}
+
+#[test]
+fn what_finally_or_the_undo_of_a_group_leaves_is_named() {
+    let mut order = workflow("order", vec![good("first")]);
+    order["spec"]["finally"] = json!([step("note", "echo ${run.status} >state/status", "")]);
+    Drill::of(&[order]).finds("note is not undone", "`finally`");
+    let group = json!({"id": "both", "group": {"steps": [good("inner")]}, "compensate": good("other")["compensate"]});
+    Drill::of(&[workflow("order", vec![group])]).finds("inner is not undone", "replaces those of its steps");
 }
 
 #[test]
