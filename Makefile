@@ -35,7 +35,7 @@ build: setup ## Compile everything
 	$(CARGO) build $(WORKSPACE) --all-targets
 
 .PHONY: dist
-dist: setup ## Archive, .deb, wheel, image and chart in dist/, from the fastest build (FORMS="deb image", PGO=0, PROFILE=measure)
+dist: setup ## Archive, .deb, wheel, image, chart and tools in dist/, from the fastest build (FORMS="deb tools", PGO=0, PROFILE=measure)
 	@deploy/dist.sh
 
 .PHONY: demo
@@ -99,7 +99,7 @@ test-libraries: setup ## The long checks of the libraries and the HTTP API: defa
 
 .PHONY: test-deploy
 test-deploy: setup ## Packages, chart, containers and pods on real systemd, Docker and Kubernetes; needs root (ONLY=compose)
-	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-kube --bin quorus-chaos --profile $(or $(PROFILE),measure)
+	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-kube --bin quorus-chaos --bin quorus-bench --profile $(or $(PROFILE),measure)
 	QUORUS_PROGRAMS=$(call programs,$(or $(PROFILE),measure)) deploy/tests/run.sh $(if $(ONLY),-k '$(ONLY)')
 
 .PHONY: check

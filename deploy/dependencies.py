@@ -1,6 +1,6 @@
 """Lists the crates that are linked into the programs, and collects their licences and those of the console's files.
 
-Usage, in a checkout: dependencies.py FOLDER
+Usage, in a checkout: dependencies.py FOLDER PROGRAM...
 """
 
 import json
@@ -10,7 +10,13 @@ import sys
 from collections import defaultdict
 from pathlib import Path
 
-PROGRAMS = {"quorusd": "quorus-node", "quorus": "quorus-client", "quorus-kube": "quorus-kube"}
+CRATES = {
+    "quorusd": "quorus-node",
+    "quorus": "quorus-client",
+    "quorus-kube": "quorus-kube",
+    "quorus-chaos": "quorus-chaos",
+    "quorus-bench": "quorus-benches",
+}
 CONSOLE_FILES = Path("node/console/src/assets/vendor")
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)", re.IGNORECASE)
 
@@ -54,14 +60,14 @@ def main() -> None:
     out = Path(sys.argv[1])
     # The programs are built with the features of the whole workspace.
     needs = edges(cargo("tree", "--workspace", "--edges", "normal,no-proc-macro", "--prefix", "depth", "--color", "never"))
-    linked = {program: reachable(needs, name) for program, name in PROGRAMS.items()}
+    linked = {program: reachable(needs, CRATES[program]) for program in sys.argv[2:]}
     packages = json.loads(cargo("metadata", "--format-version", "1"))["packages"]
 
     rows = ["crate\tversion\tlicence\tprograms\trepository"]
     texts: dict[str, list[str]] = defaultdict(list)
     for package in sorted(packages, key=lambda package: (package["name"], package["version"])):
         crate = (package["name"], package["version"])
-        programs = [program for program in PROGRAMS if crate in linked[program]]
+        programs = [program for program in linked if crate in linked[program]]
         if not programs or package["source"] is None:
             continue
         licence = package["license"] or f"see {package['license_file']}"
@@ -73,6 +79,7 @@ def main() -> None:
         if not files:
             texts["These crates name their licence, but have no file with its text."].append(f"{' '.join(crate)}: {licence}")
 
+    # Both packages have the console: the simulation in `quorus-chaos` links the whole node.
     for file in sorted(CONSOLE_FILES.glob("*/LICENSE")):
         texts[file.read_text(encoding="utf-8").strip()].append(f"{file.parent.name}, in the web console: LICENSE")
 

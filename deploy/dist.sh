@@ -3,7 +3,7 @@
 #
 #   PROFILE   cargo's profile; by default `dist`
 #   PGO       0 builds the profile `dist` without profile-guided optimisation, in half the time
-#   FORMS     some of `archive deb wheel image chart`; by default all
+#   FORMS     some of `archive deb wheel image chart tools`; by default all. `tools` adds the package quorus-tools to the first three
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -12,11 +12,13 @@ profile=${PROFILE:-dist}
 read -ra forms <<<"${FORMS:-}"
 
 # A missing tool must not be found only after the long build.
-deploy/pack.sh --prepare "${forms[@]}"
+needed=$(deploy/pack.sh --prepare "${forms[@]}")
+# All programs come from one build, so the crates that they share are compiled once.
+read -ra names <<<"$needed"
 if [[ $profile == dist && ${PGO:-} != 0 ]]; then
-    programs=$(scripts/pgo.sh quorusd quorus quorus-kube)
+    programs=$(scripts/pgo.sh "${names[@]}")
 else
-    scripts/cargo build --workspace --locked --bin quorusd --bin quorus --bin quorus-kube --profile "$profile"
+    scripts/cargo build --workspace --locked "${names[@]/#/--bin=}" --profile "$profile"
     [[ $profile != dev ]] || profile=debug
     programs=$CARGO_TARGET_DIR/$profile
 fi

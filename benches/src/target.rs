@@ -61,7 +61,7 @@ impl Target {
         };
         if !quorusd.is_file() {
             bail!(
-                "the node program {} is not there: build it (cargo build --workspace), or say where it is with --quorusd",
+                "the node program {} is not there: install the package `quorus` beside `quorus-tools`, or say where it is with --quorusd",
                 quorusd.display()
             );
         }

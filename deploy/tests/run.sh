@@ -4,7 +4,7 @@
 #   deploy/tests/run.sh                        all checks
 #   deploy/tests/run.sh -k compose             those whose names contain a word; all arguments go to pytest
 #
-# QUORUS_PROGRAMS    the folder with quorusd, quorus, quorus-kube and quorus-chaos; by default that of the profile `measure`
+# QUORUS_PROGRAMS    the folder with quorusd, quorus, quorus-kube, quorus-chaos and quorus-bench; by default that of the profile `measure`
 # QUORUS_PACKAGES    the folder with what deploy/pack.sh made of them; by default they are packed now
 # QUORUS_SANDBOX     a sandbox to use and keep; by default a new one is made and removed
 set -euo pipefail
@@ -17,7 +17,7 @@ export QUORUS_PROGRAMS=${QUORUS_PROGRAMS:-$target/measure}
 deploy/tests/install.sh
 pytest=$(deploy/tools.sh deploy/tests/requirements.txt)/pytest
 command -v weed >/dev/null || PATH=$PATH:$(scripts/seaweedfs.sh)
-QUORUS_SYSTEMD_ROOT=$(deploy/image/base.sh dbus,systemd)
+QUORUS_SYSTEMD_ROOT=$(deploy/image/base.sh ca-certificates,dbus,systemd)
 QUORUS_IMAGE_TOOLS_ROOT=$(deploy/image/base.sh curl,imagemagick)
 if [[ -z ${QUORUS_PACKAGES:-} ]]; then
     QUORUS_PACKAGES=$target/packages

@@ -41,7 +41,7 @@ fn without_the_load_tool_it_says_how_to_get_it_and_still_helps() {
     let folder = tempfile::tempdir().unwrap();
     let (code, stdout, stderr) = quorus_in(folder.path(), &["bench", "start"]);
     assert_eq!((code, stdout.as_str()), (1, ""));
-    assert!(stderr.contains("`quorus-bench`") && stderr.contains("cargo build"), "{stderr}");
+    assert!(stderr.contains("`quorus-bench`") && stderr.contains("install the package `quorus-tools`"), "{stderr}");
     let (code, stdout, _) = quorus_in(folder.path(), &["bench", "--help"]);
     assert!(code == 0 && stdout.contains("step_latency_ms") && stdout.contains("Examples:"), "{stdout}");
     let (code, stdout, _) = quorus_in(folder.path(), &["completions", "bash"]);

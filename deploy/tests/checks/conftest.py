@@ -5,7 +5,8 @@ import secrets
 from pathlib import Path
 
 import pytest
-from support import ROOT, run
+from machine import Machine
+from support import ROOT, run, until
 from workers import Cluster, Engine, Pods
 
 SANDBOX = ROOT / "deploy/tests/sandbox.sh"
@@ -38,6 +39,23 @@ def image(packages):
         run(SANDBOX, "load", archive)
         loaded.write_text(edition)
     return "localhost/quorus:" + archive.name.split("-")[1]
+
+
+@pytest.fixture(scope="session")
+def debian():
+    return run("podman", "import", "--quiet", os.environ["QUORUS_SYSTEMD_ROOT"])
+
+
+@pytest.fixture
+def machine(debian, packages):
+    # systemd needs SYS_ADMIN for the mounts of a hardened unit. The masked units would set up the kernel and its devices.
+    masks = [f"systemd.mask=systemd-{unit}.service" for unit in ["sysctl", "binfmt", "modules-load", "pstore", "random-seed"]]
+    options = ["--systemd=always", "--cap-add=SYS_ADMIN", "--network=none", f"--volume={packages}:/packages:ro"]
+    machine = Machine(run("podman", "run", "--detach", *options, debian, "/lib/systemd/systemd", *masks))
+    until("systemd has started", lambda: machine.sh("systemctl is-system-running", check=False) in {"running", "degraded"})
+    yield machine
+    print(machine.sh("journalctl --no-pager --lines 100 --unit 'quorus*'", check=False))
+    run("podman", "rm", "--force", "--time=0", machine.container)
 
 
 @pytest.fixture(scope="session")

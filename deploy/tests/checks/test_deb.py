@@ -1,57 +1,15 @@
 """The .deb, on a new Debian whose first process is systemd."""
 
-import json
-import os
 import re
 
 import pytest
+from machine import UNITS
 from support import run, until
 
-UNITS = ["quorusd", "quorus-worker"]
 
-
-class Machine:
-    """A container that has the packages in /packages, and nothing of the checkout."""
-
-    def __init__(self, container):
-        self.container = container
-
-    def sh(self, script, **options):
-        return run("podman", "exec", "--interactive", "--workdir=/root", self.container, "sh", "-ec", script, **options)
-
-    def show(self, name):
-        """A property of both units."""
-        return [self.sh(f"systemctl show --value --property {name} {unit}") for unit in UNITS]
-
-    def install(self):
-        return self.sh("apt-get install --yes --reinstall /packages/quorus_*.deb")
-
-    def start(self, script, *flags):
-        """Starts a run whose only step executes the script."""
-        step = {"id": "sh", "task": {"type": "exec"}, "with": {"command": script}}
-        workflow = json.dumps({"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": "script"}, "spec": {"steps": [step]}})
-        return self.sh(f"quorus start --file - --timeout 2m {' '.join(flags)}", input=workflow)
-
-
-@pytest.fixture(scope="module")
-def debian():
-    return run("podman", "import", "--quiet", os.environ["QUORUS_SYSTEMD_ROOT"])
-
-
-@pytest.fixture
-def machine(debian, packages):
-    # systemd needs SYS_ADMIN for the mounts of a hardened unit. The masked units would set up the kernel and its devices.
-    masks = [f"systemd.mask=systemd-{unit}.service" for unit in ["sysctl", "binfmt", "modules-load", "pstore", "random-seed"]]
-    options = ["--systemd=always", "--cap-add=SYS_ADMIN", "--network=none", f"--volume={packages}:/packages:ro"]
-    machine = Machine(run("podman", "run", "--detach", *options, debian, "/lib/systemd/systemd", *masks))
-    until("systemd has started", lambda: machine.sh("systemctl is-system-running", check=False) in {"running", "degraded"})
-    yield machine
-    print(machine.sh("journalctl --no-pager --lines 100 --unit 'quorus*'", check=False))
-    run("podman", "rm", "--force", "--time=0", machine.container)
-
-
-def test_lintian_finds_no_error_and_no_warning(packages):
-    (deb,) = packages.glob("*.deb")
+@pytest.mark.parametrize("package", ["quorus", "quorus-tools"])
+def test_lintian_finds_no_error_and_no_warning(package, packages):
+    (deb,) = packages.glob(f"{package}_*.deb")
     run("lintian", "--allow-root", "--fail-on", "error,warning", deb)
 
 

@@ -17,7 +17,7 @@ PROGRAMS = ["quorus", "quorusd", "quorus-kube"]
 @pytest.fixture(scope="module")
 def prefix(packages, tmp_path_factory):
     """A folder like /usr/local, with the contents of the archive."""
-    (archive,) = packages.glob("*.tar.gz")
+    (archive,) = packages.glob("quorus-*.tar.gz")
     folder = tmp_path_factory.mktemp("prefix")
     run("tar", "-xf", archive, "-C", folder, "--strip-components=1")
     return folder
@@ -30,7 +30,7 @@ def test_each_file_has_a_checksum(packages):
 
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_all_forms_have_the_same_stripped_program(program, packages, prefix, image, tmp_path):
-    (deb,), (wheel,) = packages.glob("*.deb"), packages.glob("*.whl")
+    (deb,), (wheel,) = packages.glob("quorus_*.deb"), packages.glob("quorus_bin-*.whl")
     sections = run("readelf", "--sections", "--wide", prefix / "bin" / program)
     assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
     expected = hashlib.sha256((prefix / "bin" / program).read_bytes()).hexdigest()
@@ -43,8 +43,9 @@ def test_all_forms_have_the_same_stripped_program(program, packages, prefix, ima
     assert run("podman", "run", "--rm", "--network=none", image, "sha256sum", f"/usr/bin/{program}").split()[0] == expected
 
 
-def test_the_archive_changes_no_owner_and_lets_nobody_else_write(packages):
-    (archive,) = packages.glob("*.tar.gz")
+@pytest.mark.parametrize("name", ["quorus", "quorus_tools"])
+def test_the_archive_changes_no_owner_and_lets_nobody_else_write(name, packages):
+    (archive,) = packages.glob(f"{name}-*.tar.gz")
     with tarfile.open(archive) as files:
         assert {(file.uid, file.gid, file.mode) for file in files} == {(0, 0, 0o755), (0, 0, 0o644)}
 
@@ -79,7 +80,7 @@ def test_bash_completes_a_command(prefix):
 
 
 def test_the_wheel_alone_runs_a_first_workflow(packages, tmp_path):
-    (wheel,) = packages.glob("*.whl")
+    (wheel,) = packages.glob("quorus_bin-*.whl")
     assert "manylinux" in wheel.name
     user = {"cwd": tmp_path, "env": {"HOME": str(tmp_path), "PATH": f"{tmp_path}/venv/bin:/usr/bin"}}
     run(sys.executable, "-m", "venv", "venv", **user)

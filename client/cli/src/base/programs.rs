@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use quorus_bench_options::PROGRAM as LOAD_TOOL;
+
 use super::failure::Failure;
 
 /// Path of a program in the folder of this one. If it is not there, its name, to be found in PATH.
@@ -10,8 +12,10 @@ pub(crate) fn beside(name: &str) -> PathBuf {
     beside.filter(|path| path.is_file()).unwrap_or_else(|| name.into())
 }
 
-/// The failure for a program that was not found. `what` says what it is.
+/// The failure for a program that was not found. `what` says what it is. The hint names the package that has it.
 pub(crate) fn missing(what: &str, name: &str) -> Failure {
+    let package = if name == LOAD_TOOL { "quorus-tools" } else { "quorus" };
+    let version = env!("CARGO_PKG_VERSION");
     Failure::error(format!("{what} `{name}` is neither beside this program nor in PATH"))
-        .hint(format!("build it: cargo build --workspace --locked --bins; or put `{name}` beside `quorus`"))
+        .hint(format!("install the package `{package}` {version} (.deb, archive or wheel); in a checkout, run `make build`"))
 }
