@@ -1,6 +1,7 @@
 """The Helm chart on a real Kubernetes."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -33,6 +34,18 @@ spec:
       task: {type: quorus.container, queue: pods}
       with: {image: "localhost/busybox:test", command: [sh, -c, "echo $GREETING"]}
   output: "${steps.greet.output.stdout}"
+"""
+ORDER = """
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: order}
+spec:
+  steps:
+    - id: pack
+      task: {type: exec}
+      retry: {max_attempts: 1}
+      with:
+        command: [sh, -c, 'echo "$0" >>/tmp/begun; until test -f "/tmp/$0"; do sleep 0.2; done; "$1"', "${input.day}", "${input.end}"]
 """
 SMALL = {"settings": {"shards": 4}}
 
@@ -231,3 +244,57 @@ def test_game_day_pods_and_volumes_are_deleted_and_the_chart_is_upgraded_under_l
     print(verdicts)
     assert re.search("I5 .* valid", verdicts), "no attempt was judged"
     assert was_loaded, "the load ended before the last fault was over"
+
+
+@pytest.mark.parametrize(("ends", "verdict", "code"), [(["true"] * 3, "valid", 0), (["true", "false", "true"], "violated", 1)])
+def test_a_team_deletes_a_pod_and_the_installed_tool_reports_what_its_runs_did(ends, verdict, code, release, packages, tmp_path):
+    (archive,) = packages.glob("quorus_tools-*.tar.gz")
+    run("tar", "-xf", archive, "-C", tmp_path, "--strip-components=1")
+    release.install({"nodes": SMALL})
+    key = release.quorus("auth", "keys", "create", "game-day", "--role", "viewer", "--all-namespaces")
+    leader = max(release.ask("cluster", "status")["nodes"], key=lambda node: int(node.get("shards_led", 0)))
+    (pod,) = (pod for pod in range(3) if release.address(pod) == leader["address"])
+    uid = release.uid(pod)
+
+    def on_the_worker(*command, **options):
+        return release.kubectl("exec", "deployment/quorus-worker-default", "--", *command, **options)
+
+    def order(run_id, day, end):
+        release.quorus("start", "-f", "-", "--id", run_id, "--input", json.dumps({"day": day, "end": end}), input=ORDER)
+
+    # Neither a run that has failed before nor one of another workflow belongs into the report.
+    on_the_worker("touch", "/tmp/yesterday")
+    order("earlier", "yesterday", "false")
+    release.quorus("runs", "wait", "earlier", check=False)
+    orders = [f"order-{number}" for number in range(len(ends))]
+    for run_id, end in zip(orders, ends, strict=True):
+        order(run_id, "today", end)
+    until("all steps have begun", lambda: on_the_worker("grep", "--count", "today", "/tmp/begun", check=False) == str(len(orders)))
+
+    command = [tmp_path / "bin/quorus-chaos", "run", "pod-delete", "--target", f"https://{release.service}:7401", "--allow-remote"]
+    command += ["--runs-of", "workflow=order", "--var", f"pod=quorus-{pod}", "--var", f"kube_namespace={release.namespace}"]
+    environment = os.environ | {"QUORUS_KEY": key, "QUORUS_CA_FILE": str(release.credential("ca.pem"))}
+    log = tmp_path / "said"
+    with log.open("w") as said, subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=said, stderr=said) as day:
+        try:
+            until("the pod is deleted", lambda: day.poll() is not None or uid not in release.kubectl("get", "pods", "--output=json"))
+            assert day.poll() is None, "the game day ended while its runs were open"
+            greet(release, "other")
+            release.until_replaced(pod, uid)
+            on_the_worker("touch", "/tmp/today")
+            day.wait(timeout=400)
+        finally:
+            day.kill()
+            print(log.read_text())
+    assert day.returncode == code
+
+    # The worker's own file says that no step was repeated.
+    assert on_the_worker("grep", "--count", "today", "/tmp/begun") == str(len(orders))
+    (folder,) = tmp_path.glob("results/pod-delete/*")
+    results = json.loads((folder / "results.json").read_text())
+    expected = {"faults": 1, "runs": len(orders), "runs.hit": len(orders), "runs.failed": ends.count("false"), "runs.repeated": 0}
+    assert (results["verdict"], {name: results["coverage"].get(name, 0) for name in expected}) == (verdict, expected)
+    assert "not_checked" in {invariant["verdict"] for invariant in results["invariants"]}
+    report = (folder / "report.html").read_text()
+    assert f"pod quorus-{pod}" in report and "Not checked" in report and key not in report
+    assert verdict == "valid" or "order-1" in report
