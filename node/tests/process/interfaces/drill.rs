@@ -74,6 +74,8 @@ impl Drill {
     fn command(&self, flags: &[&str]) -> Command {
         let mut command = Command::new(Path::new(env!("CARGO_BIN_EXE_quorusd")).with_file_name("quorus"));
         command.args(["drill", "x.yaml"]).args(flags).current_dir(self.0.path()).env("TMPDIR", self.path("tmp")).stdin(Stdio::null());
+        // As in a small container of CI, the machine has no certificates. Calls without TLS must work there.
+        command.env("SSL_CERT_FILE", "/dev/null").env("SSL_CERT_DIR", self.path("tmp"));
         command
     }
 
