@@ -7,7 +7,7 @@
 //! | `faults`, `faults.on_leader`, `faults.<kind>`, `faults.<kind>.on_leader` | faults that hit work, and those of them that hit the leader of a shard |
 //! | `faults.idle`, `faults.<kind>.idle` | faults that hit no work: no attempt was open while they were in force or, for faults of workers, none of these workers. They count nowhere else |
 //! | `runs`, `runs.<status>`, `steps`, `attempts`, `attempts.<outcome>` | recorded runs, steps and attempts |
-//! | `runs.hit`, `runs.repeated`, `pause_ms` | only for a team's own runs: see [`crate::Impact`]. There, `runs.failed` includes runs that need attention, and any run in progress is work |
+//! | `runs.hit`, `runs.repeated`, `items.failed`, `pause_ms` | only for a team's own runs: see [`crate::Impact`]. `pause_ms` needs a fault, and probes of the cluster. There, `runs.failed` includes runs that need attention, and any run in progress is work |
 //! | `executions` | attempts that workers began |
 //! | `lease_expiries` | attempts that were abandoned because their worker was lost |
 //! | `stale_completions_refused` | late outcomes that were refused |
@@ -73,6 +73,49 @@ const ALWAYS: [&str; 25] = [
     "operations.info",
 ];
 
+/// Those of them that are counted from the calls of clients, or from ledgers.
+const NEED_A_WORKLOAD: [&str; 8] = [
+    "operations",
+    "operations.ok",
+    "operations.info",
+    "failed_calls",
+    "executions",
+    "stale_completions_refused",
+    "repeated_completions",
+    "compensations_under_fault",
+];
+
+/// The names that a game day counts for a team's own runs on any cluster.
+pub const OF_OWN_RUNS: [&str; 27] = [
+    "runs",
+    "runs.hit",
+    "runs.succeeded",
+    "runs.failed",
+    "runs.needs_attention",
+    "runs.cancelled",
+    "runs.terminated",
+    "runs.repeated",
+    "items.failed",
+    "pause_ms",
+    "faults",
+    "faults.own",
+    "faults.idle",
+    "steps",
+    "attempts",
+    "attempts.succeeded",
+    "attempts.failed",
+    "attempts.timed_out",
+    "attempts.abandoned",
+    "lease_expiries",
+    "retries",
+    "compensations",
+    "timers",
+    "signals",
+    "approvals",
+    "children",
+    "repairs",
+];
+
 /// The kinds of faults that end by themselves once the cluster has carried them out.
 const UNTIL_DONE: [&str; 5] = ["join", "drain", "remove", "replace", "wipe"];
 
@@ -92,7 +135,7 @@ impl Coverage {
         coverage.runs(joined);
         coverage.executions(joined);
         if joined.evidence.setup.own_runs.is_some() {
-            coverage.impact(&Impact::of_joined(joined));
+            coverage.own_runs(joined);
         }
         coverage
     }
@@ -111,13 +154,19 @@ impl Coverage {
         *self.0.entry(name.into()).or_default() += count;
     }
 
-    fn impact(&mut self, impact: &Impact) {
-        let pause_ms = impact.pause.as_ref().map_or(0, |pause| pause.us / 1000);
+    fn own_runs(&mut self, joined: &Joined<'_>) {
+        // A limit must not hold because nobody has counted.
+        self.0.retain(|name, _| !NEED_A_WORKLOAD.contains(&name.as_str()));
+        OF_OWN_RUNS.into_iter().filter(|name| *name != "pause_ms").for_each(|name| self.add(name, 0));
+        let impact = Impact::of_joined(joined);
+        if !joined.windows.is_empty() && joined.evidence.probes.iter().any(|probe| probe.answered) {
+            self.add("pause_ms", impact.pause.as_ref().map_or(0, |pause| pause.us / 1000));
+        }
         let counts = [
             ("runs.hit", impact.hit),
             ("runs.failed", impact.failed.len() as u64),
             ("runs.repeated", impact.repeated),
-            ("pause_ms", pause_ms),
+            ("items.failed", impact.failed_items.len() as u64),
         ];
         self.0.extend(counts.map(|(name, count)| (name.to_owned(), count)));
     }

@@ -1,6 +1,6 @@
 //! What the faults did to the runs: how many were hit, failed or repeated a step, and the longest pause.
 //!
-//! These are facts, not verdicts. They come from the histories, the faults and, if there are any, the calls of clients and the ledgers.
+//! These are facts, not verdicts. They come from the histories, the faults and, if there are any, the calls of clients, the probes and the ledgers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::{
     causes::RECOVERY_US,
     joined::{Attempt, Joined, RunView, StepView, Window},
     path,
-    record::Evidence,
+    record::{Evidence, Fault},
     standing,
     testimony::{due_ms, signed},
 };
@@ -28,6 +28,10 @@ pub struct Impact {
     pub failed: Vec<(String, String)>,
     /// Ids of the runs that have not ended, and need no attention.
     pub open: Vec<String>,
+    /// The runs that were cancelled or terminated: the id of each, and that status.
+    pub stopped: Vec<(String, &'static str)>,
+    /// The items that failed in runs that succeeded all the same: the id of the run, and the item.
+    pub failed_items: Vec<(String, String)>,
     /// Runs that repeated a step.
     pub repeated: u64,
     /// The repeated steps, each with its number of runs.
@@ -55,10 +59,11 @@ impl Impact {
 
     pub(crate) fn of_joined(joined: &Joined<'_>) -> Self {
         let mut impact = Self::default();
+        let repeated_by_runs = repeated_by_later_runs(joined);
         for run in joined.runs.values() {
             impact.add_outcome(run);
             impact.hit += u64::from(joined.windows.iter().any(|window| is_hit(joined, run, window)));
-            impact.add_steps(joined, run);
+            impact.add_steps(joined, run, &repeated_by_runs);
             // Steps of a paused run wait for a person.
             if run.of_type(EventType::RunPaused).next().is_none() {
                 for (step, view) in &run.steps {
@@ -71,6 +76,12 @@ impl Impact {
         for call in &joined.evidence.operations {
             let period = (signed(call.invoked_us), signed(call.ended_us.unwrap_or(call.invoked_us)));
             impact.add_pause(joined, period, || format!("a client waited for the answer to a call ({})", call.call.kind()));
+        }
+        if joined.evidence.setup.own_runs.is_some() {
+            for probe in &joined.evidence.probes {
+                let period = (signed(probe.sent_us), signed(probe.ended_us));
+                impact.add_pause(joined, period, || "a read waited for the answer of the cluster".to_owned());
+            }
         }
         impact
     }
@@ -88,12 +99,20 @@ impl Impact {
                 let failure = events.iter().rev().find_map(|event| event.failure.as_ref());
                 self.failed.push((id, format!("{}{place}", failure.map_or("a failure", |failure| failure.r#type.as_str()))));
             }
-            RunStatus::Succeeded | RunStatus::Cancelled | RunStatus::Terminated => {}
+            RunStatus::Cancelled => self.stopped.push((id, "cancelled")),
+            RunStatus::Terminated => self.stopped.push((id, "terminated")),
+            RunStatus::Succeeded => {
+                for (item, view) in run.steps.iter().filter(|(step, _)| step.ends_with(']')) {
+                    if view.of_type(EventType::StepEnded).last().is_some_and(|(_, end)| end.step_status() == StepStatus::Failed) {
+                        self.failed_items.push((id.clone(), (*item).to_owned()));
+                    }
+                }
+            }
             _ => self.open.push(id),
         }
     }
 
-    fn add_steps<'e>(&mut self, joined: &Joined<'e>, run: &RunView<'e>) {
+    fn add_steps<'e>(&mut self, joined: &Joined<'e>, run: &RunView<'e>, repeated_by_runs: &BTreeSet<(&str, &str)>) {
         let is_own = joined.evidence.setup.own_runs.is_some();
         let name = |step: &str| format!("{}/{}", run.record.workflow, path::in_shape(step));
         let (mut repeated, mut compensated) = (BTreeSet::new(), BTreeSet::new());
@@ -101,7 +120,10 @@ impl Impact {
             // A worker with a mistake can begin one attempt twice, which only its ledger shows.
             let mut tokens = BTreeSet::new();
             let began_twice = joined.executions(run.uid(), step).iter().any(|one| one.begin.is_some() && !tokens.insert(one.token));
-            if began_twice || view.attempts.windows(2).any(|pair| may_have_acted(&pair[0], is_own)) {
+            if began_twice
+                || repeated_by_runs.contains(&(run.uid(), step))
+                || view.attempts.windows(2).any(|pair| may_have_acted(&pair[0], is_own))
+            {
                 repeated.insert(name(step));
             }
             if view.of_type(EventType::StepEnded).any(|(_, event)| event.step_status() == StepStatus::Succeeded) {
@@ -132,9 +154,83 @@ pub(crate) fn is_hit(joined: &Joined<'_>, run: &RunView<'_>, window: &Window<'_>
         let mut attempts = run.steps.values().flat_map(|view| &view.attempts);
         return attempts.any(|attempt| window.hits(&attempt.leased.worker) && during(attempt.leased, attempt.ended));
     }
-    let is_turn = |event: &&HistoryEvent| matches!(event.r#type(), EventType::RunEnded | EventType::RunReopened);
-    let end = run.record.events.iter().rfind(is_turn).filter(|event| event.r#type() == EventType::RunEnded);
-    run.started().is_some_and(|started| during(started, end))
+    let events = &run.record.events;
+    standing::statuses(events).into_iter().enumerate().any(|(position, status)| {
+        use RunStatus::{Cancelled, Failed, NeedsAttention, Succeeded, Terminated};
+        !matches!(status, Succeeded | Failed | Cancelled | Terminated | NeedsAttention)
+            && during(&events[position], events.get(position + 1))
+    })
+}
+
+/// The steps, each with the uid of its run, that an earlier run for the same work may have executed. A retry or a repair
+/// of a parent starts such a run, and so does a redrive. Only for own runs: see [`may_have_acted`].
+fn repeated_by_later_runs<'e>(joined: &Joined<'e>) -> BTreeSet<(&'e str, &'e str)> {
+    let (mut acted, mut repeated) = (BTreeSet::new(), BTreeSet::new());
+    if joined.evidence.setup.own_runs.is_none() {
+        return repeated;
+    }
+    let mut runs: Vec<&RunView<'e>> = joined.runs.values().collect();
+    runs.sort_by_key(|run| run.started().map(|started| joined.clock.at_us(started)));
+    for run in runs {
+        let work = work_of(joined, run);
+        for (&step, view) in run.steps.iter().filter(|(_, view)| !view.attempts.is_empty()) {
+            let key = (work.clone(), step);
+            if acted.contains(&key) {
+                repeated.insert((run.uid(), step));
+            } else if view.attempts.iter().any(|attempt| may_have_acted(attempt, true)) {
+                acted.insert(key);
+            }
+        }
+    }
+    repeated
+}
+
+/// Names the work of a run: the steps that started it and its ancestors, then the uid of the first known ancestor.
+fn work_of<'e>(joined: &Joined<'e>, run: &RunView<'e>) -> Vec<&'e str> {
+    let (mut work, mut record) = (Vec::new(), run.record);
+    // The bound ends a circle of parents, which only damaged evidence has.
+    for _ in 0..joined.runs.len() {
+        if record.parent_uid.is_empty() {
+            break;
+        }
+        if !record.is_redrive() {
+            work.push(record.parent_step.as_str());
+        }
+        let Some(parent) = joined.runs.get(record.parent_uid.as_str()) else { break };
+        record = parent.record;
+    }
+    work.push(if record.parent_uid.is_empty() { &record.run_uid } else { &record.parent_uid });
+    work
+}
+
+/// The longest time of a fault in which a worker held an attempt and reported no outcome. It may have worked, or stood still.
+pub(crate) fn longest_silence(joined: &Joined<'_>) -> Option<Pause> {
+    let attempts = || joined.runs.values().flat_map(|run| run.steps.values()).flat_map(|view| &view.attempts);
+    let mut reports: BTreeMap<&str, BTreeSet<i64>> = BTreeMap::new();
+    for attempt in attempts().filter(|attempt| matches!(attempt.outcome(), "succeeded" | "failed")) {
+        reports.entry(&attempt.leased.worker).or_default().extend(attempt.ended.map(|ended| joined.clock.at_us(ended)));
+    }
+    let mut longest: Option<Pause> = None;
+    for attempt in attempts() {
+        let worker = attempt.leased.worker.as_str();
+        for window in joined.windows.iter().filter(|window| window.fault.kind == Fault::OWN || window.hits(joined.host_of(worker))) {
+            let mut from_us = joined.clock.at_us(attempt.leased).max(window.from_us);
+            // The effect of an own action can last longer than the action.
+            let to_us = attempt.ended.map_or(window.last_us(), |ended| joined.clock.at_us(ended));
+            if from_us > window.last_us() || from_us >= to_us {
+                continue;
+            }
+            let between = reports.get(worker).map(|times| times.range(from_us..to_us));
+            for &at_us in between.into_iter().flatten().chain([&to_us]) {
+                let us = u64::try_from(at_us - from_us).unwrap_or(0);
+                if us > longest.as_ref().map_or(0, |pause| pause.us) {
+                    longest = Some(Pause { us, what: format!("worker {worker} held step {}", attempt.leased.step) });
+                }
+                from_us = at_us;
+            }
+        }
+    }
+    longest
 }
 
 /// True if a further attempt repeats what this one may have done. The workload of game days plans failures and timeouts, so
@@ -236,5 +332,17 @@ mod tests {
         scene.lease(&busy, "a");
         scene.fault("worker-kill", "worker-1", 1_000);
         assert_eq!(Impact::of(&scene.evidence()).hit, 1);
+    }
+
+    #[test]
+    fn a_run_is_not_hit_between_its_end_and_its_repair() {
+        let mut scene = Scene::new();
+        let run = scene.start("r", "w");
+        scene.end(&run, RunStatus::Failed);
+        scene.pass(1_000);
+        scene.fault("own", "pod", 1_000);
+        scene.pass(2_000);
+        scene.push(&run, event(EventType::RunReopened).phase("running"));
+        assert_eq!(Impact::of(&scene.evidence()).hit, 0);
     }
 }

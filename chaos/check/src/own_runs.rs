@@ -6,8 +6,9 @@
 //! unless the team has named it as safe to repeat (R1).
 
 use crate::{
+    demand::{Bound, Demand},
     findings::{Findings, Invariant},
-    impact::Impact,
+    impact::{Impact, longest_silence},
     invariants::{INVARIANTS, i03_one_outcome, i04_one_live_attempt, i09_never_early, i16_unique_ids, i18_coverage},
     joined::Joined,
     verdict::{InvariantResult, Verdict},
@@ -56,6 +57,32 @@ fn tested(joined: &Joined<'_>, findings: &mut Findings) {
         findings.unknown("no fault was recorded");
     }
     i18_coverage::demands(joined, findings);
+    // A person or the workflow may have meant these ends, or the fault may have forced them. Only a limit says what is accepted.
+    let impact = Impact::of_joined(joined);
+    for status in ["cancelled", "terminated"] {
+        let first = impact.stopped.iter().find(|(_, known)| *known == status);
+        if let Some((id, _)) = first.filter(|_| limit(joined, &format!("runs.{status}")).is_none()) {
+            findings.unknown(format!("run {id} was {status}, and the experiment has no `max.runs.{status}`"));
+        }
+    }
+    if let Some((id, item)) = impact.failed_items.first().filter(|_| limit(joined, "items.failed").is_none()) {
+        findings.unknown(format!("item {item} of run {id} failed, and the experiment has no `max.items.failed`"));
+    }
+    if let Some((limit_ms, silence)) = limit(joined, "pause_ms").zip(longest_silence(joined))
+        && silence.us / 1000 > limit_ms
+    {
+        let (what, ms) = (silence.what, silence.us / 1000);
+        findings.unknown(format!(
+            "pause_ms: {what} for {ms} ms after a fault began, and histories don't show whether it worked or stood still"
+        ));
+    }
+}
+
+/// The upper limit that the experiment has for a count.
+fn limit(joined: &Joined<'_>, name: &str) -> Option<u64> {
+    let setup = &joined.evidence.setup;
+    let is_it = |text: &str| Demand::of(text, setup.release_build) == Demand { name, bound: Bound::AtMost, counts: true };
+    setup.expects.iter().filter(|(text, _)| is_it(text)).map(|(_, limit)| *limit).min()
 }
 
 fn repeats(joined: &Joined<'_>, findings: &mut Findings) {
@@ -69,12 +96,12 @@ fn repeats(joined: &Joined<'_>, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::{EventType, RunStatus};
+    use quorus_proto::v1::{EventType, RunStatus, StepStatus};
 
     use crate::{
         Verdict, judge,
-        record::{Evidence, OwnRuns},
-        testing::{Scene, duplicate_event, result},
+        record::{Evidence, OwnRuns, Probe},
+        testing::{Scene, duplicate_event, event, result},
     };
 
     /// One run that a fault hits, with only the evidence that own runs have.
@@ -140,5 +167,64 @@ mod tests {
             scene.end(run, RunStatus::Failed);
         });
         assert_eq!(result(&evidence, "I18").violations[0].summary, "runs.failed: 1, and it must be at most 0");
+    }
+
+    #[test]
+    fn a_second_child_run_of_a_step_repeats_the_steps_of_the_first() {
+        let repeats = |steps: [&str; 2], with_parent: bool| {
+            let mut evidence = day(|scene, run| {
+                for step in steps {
+                    let child = scene.child(run, step);
+                    succeeds(scene, &child);
+                }
+            });
+            let runs = &mut evidence.replicas[0].runs;
+            runs[1..].iter_mut().zip(steps).for_each(|(child, step)| child.parent_step = step.to_owned());
+            runs.retain(|run| with_parent || !run.parent_uid.is_empty());
+            result(&evidence, "R1").reason.contains("w/charge was repeated in 1 of")
+        };
+        assert!(repeats(["pay", "pay"], true) && repeats(["pay", "pay"], false));
+        assert!(!repeats(["all[0].pay", "all[1].pay"], true));
+    }
+
+    #[test]
+    fn a_stopped_run_or_a_failed_item_is_unknown_without_a_limit() {
+        let ends = |status| day(|scene, run| scene.end(run, status));
+        let loses_an_item = day(|scene, run| {
+            scene.push(run, event(EventType::StepEnded).step("all[1]").step_status(StepStatus::Failed));
+            succeeds(scene, run);
+        });
+        for (mut evidence, limit) in [
+            (ends(RunStatus::Terminated), "max.runs.terminated"),
+            (ends(RunStatus::Cancelled), "max.runs.cancelled"),
+            (loses_an_item, "max.items.failed"),
+        ] {
+            assert!(judge(&evidence).reasons.concat().contains(limit), "{limit}");
+            for (most, verdict) in [(0, Verdict::Violated), (1, Verdict::Valid)] {
+                evidence.setup.expects.insert(limit.to_owned(), most);
+                assert_eq!(result(&evidence, "I18").verdict, verdict, "{limit}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_limit_holds_only_with_a_measurement() {
+        let judged = |mut evidence: Evidence, limit: &str, read_ms: Option<u64>| {
+            let sent_us = evidence.faults[0].at_us;
+            let probe = |ms| Probe { shards: Vec::new(), sent_us, ended_us: sent_us + ms * 1000, answered: true };
+            evidence.probes.extend(read_ms.map(probe));
+            evidence.setup.expects.insert(limit.to_owned(), 2_000);
+            judge(&evidence).verdict
+        };
+        let verdicts = [None, Some(5), Some(8_000)].map(|read_ms| judged(day(succeeds), "max.pause_ms", read_ms));
+        assert_eq!(verdicts, [Verdict::Unknown, Verdict::Valid, Verdict::Violated]);
+        assert_eq!(judged(day(succeeds), "max.failed_calls", Some(5)), Verdict::Unknown);
+        let frozen_worker = day(|scene, run| {
+            scene.lease(run, "charge");
+            scene.pass(8_000);
+            scene.finish(run, "charge");
+            scene.succeed(run);
+        });
+        assert_eq!(judged(frozen_worker, "max.pause_ms", Some(5)), Verdict::Unknown);
     }
 }

@@ -165,7 +165,7 @@ impl Run {
             text.lines().rfind(|line| line.starts_with("error")).or(text.lines().last()).unwrap_or_default().to_owned()
         };
         let said = [said("stderr"), said("stdout")].into_iter().find(|said| !said.is_empty()).unwrap_or_default();
-        format!("exit code {}: {said}", self.output["status"])
+        format!("exit code {}{}{said}", self.output["status"], if said.is_empty() { "" } else { ": " })
     }
 }
 

@@ -114,8 +114,19 @@ pub fn find(name: &str) -> anyhow::Result<Entry> {
     bail!("there is no file and no shipped experiment `{name}`; shipped are: {}", names.join(", "))
 }
 
+/// Reads UTF-8, or UTF-16 with a byte-order mark, as shells of Windows write it.
+pub(super) fn read_text(path: &Path) -> anyhow::Result<String> {
+    let bytes = std::fs::read(path)?;
+    let text = match bytes.as_chunks::<2>() {
+        ([[0xff, 0xfe], pairs @ ..], []) => String::from_utf16(&pairs.iter().copied().map(u16::from_le_bytes).collect::<Vec<_>>()).ok(),
+        ([[0xfe, 0xff], pairs @ ..], []) => String::from_utf16(&pairs.iter().copied().map(u16::from_be_bytes).collect::<Vec<_>>()).ok(),
+        _ => str::from_utf8(&bytes).ok().map(|text| text.trim_start_matches('\u{feff}').to_owned()),
+    };
+    text.context("it is no text in UTF-8 or UTF-16; save it as UTF-8")
+}
+
 fn from_file(path: &Path) -> anyhow::Result<Entry> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+    let text = read_text(path).with_context(|| format!("reading {}", path.display()))?;
     let name = path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
     Ok(Entry { name, path: Some(path.to_owned()), text: Cow::Owned(text) })
 }
@@ -176,5 +187,14 @@ mod tests {
         assert!(names.len() >= 14, "{names:?}");
         assert_eq!(find("leader-kill").unwrap().path, None);
         assert!(find("no-such").unwrap_err().to_string().contains("leader-kill"));
+    }
+
+    #[test]
+    fn a_file_may_be_in_utf_16() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            std::fs::write(&file, "\u{feff}title: ü".encode_utf16().flat_map(order).collect::<Vec<u8>>()).unwrap();
+            assert_eq!(from_file(file.path()).unwrap().text, "title: ü");
+        }
     }
 }

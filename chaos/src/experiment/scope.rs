@@ -6,12 +6,15 @@
 //!
 //! Invariant: everything that leaves the runner goes through [`Scope::mask`].
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context as _, bail};
 use serde_json::{Map, Value};
 
-use super::model::{Experiment, Setting};
+use super::{
+    library::read_text,
+    model::{Experiment, Setting},
+};
 
 /// The text that replaces secrets.
 pub const MASK: &str = "***";
@@ -35,6 +38,12 @@ impl Scope {
     /// adds them.
     pub fn load(experiment: &Experiment, vars: &BTreeMap<String, Value>) -> anyhow::Result<Self> {
         let mut scope = Self::default();
+        // Activities inherit the key for the cluster, and may print it.
+        let in_file =
+            std::env::var_os("QUORUS_KEY_FILE").filter(|path| Path::new(path).is_file()).and_then(|path| read_text(path.as_ref()).ok());
+        for key in std::env::var("QUORUS_KEY").into_iter().chain(in_file) {
+            scope.hide(&Value::from(key.trim_start_matches('\u{feff}').trim()));
+        }
         for (scope_name, secrets) in &experiment.secrets {
             for (name, setting) in secrets {
                 let value = look_up(setting).with_context(|| format!("the secret {scope_name}.{name}"))?;

@@ -58,7 +58,7 @@ impl Summary {
         });
         Self {
             verdict: material.verdict(),
-            headline: headline(material),
+            headline: headline(material, impact.as_ref()),
             reasons: violations.chain(material.failed_probe()).chain(material.reasons().into_iter().map(str::to_owned)).collect(),
             broken: broken(material),
             figures: impact.as_ref().filter(|impact| impact.runs > 0).map(|impact| figures(material, impact)).unwrap_or_default(),
@@ -67,13 +67,16 @@ impl Summary {
     }
 }
 
-fn headline(material: &Material) -> String {
+fn headline(material: &Material, impact: Option<&Impact>) -> String {
+    let forbids_failures = material.evidence.setup.own_runs.is_some() && !material.about.game_day.expects.contains_key("max.runs.failed");
+    let failed = impact.filter(|_| forbids_failures).map_or(0, |impact| impact.failed.len() as u64);
     let promises: Vec<String> = material.broken_promises().map(|one| format!("{} ({})", one.id, one.title)).collect();
     match material.verdict() {
         "valid" if material.evidence.setup.own_runs.is_some() => {
             "The selected runs stayed within the limits of the experiment. Only their histories were checked, not what their steps did to other systems."
         }
         "valid" => "All promises of Quorus that this game day checked held, during the faults and after them.",
+        "violated" if promises.is_empty() && failed > 0 => return format!("{} failed.", count(failed, "run", "runs")),
         "violated" if promises.is_empty() => "A limit of the experiment was exceeded.",
         "violated" => return format!("A promise was broken: {}.", promises.join("; ")),
         "deviated" => "The hypothesis held before the faults, but not after them or during them.",
@@ -95,9 +98,15 @@ fn broken(material: &Material) -> Vec<String> {
     if !bands.is_empty() {
         return bands.into_iter().map(fault).collect();
     }
+    let Some(journal) = &material.journal else { return Vec::new() };
     // In a dry run, an action has no output.
-    let method = material.journal.iter().flat_map(|journal| &journal.run);
-    let actions = method.filter(|run| run.activity["type"] == "action" && !(run.done() && run.output.is_null()));
+    let actions = journal.run.iter().filter(|run| run.activity["type"] == "action" && !(run.done() && run.output.is_null()));
+    // If the runs could not be read, only the journal has the faults.
+    let marked: Vec<String> =
+        actions.clone().filter_map(|run| Some(format!("{}: {}", run.name(), run.activity["fault"].as_str()?))).collect();
+    if !marked.is_empty() {
+        return marked;
+    }
     match some(actions.map(|run| run.name().to_owned())) {
         None => vec!["Nothing: no action was carried out.".to_owned()],
         Some(actions) => vec![format!("No fault is on record. These actions were carried out: {actions}")],
@@ -143,15 +152,20 @@ fn figures(material: &Material, impact: &Impact) -> Vec<Figure> {
         if hits_workers { "in progress during a fault; for that of a worker, with an attempt there" } else { "in progress during a fault" };
     let (pause, what) = match &impact.pause {
         Some(pause) => (span(pause.us), pause.what.clone()),
-        None => ("–".to_owned(), "no step had to wait during the faults".to_owned()),
+        None => ("–".to_owned(), "no wait was seen during the faults".to_owned()),
     };
-    vec![
+    let items = some(impact.failed_items.iter().map(|(id, item)| format!("{item} of {id}"))).filter(|_| is_own);
+    let items = items.map(|items| figure(impact.failed_items.len() as u64, ("item failed", "items failed"), items));
+    [
         figure(impact.runs, ("run", "runs"), statuses.collect::<Vec<_>>().join(", ")),
         figure(impact.hit, ("was hit", "were hit"), hit.to_owned()),
         figure(impact.failed.len() as u64, ("failed", "failed"), failed),
         figure(impact.repeated, ("repeated a step", "repeated a step"), repeated),
         Figure { value: pause, name: "longest pause", note: what },
     ]
+    .into_iter()
+    .chain(items)
+    .collect()
 }
 
 /// The first entries with commas, and how many more there are. None if there are none.

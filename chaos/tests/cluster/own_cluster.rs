@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorus-chaos");
+/// A cluster without authentication ignores it.
+const KEY: &str = "quorus_ab_cd";
 
 /// An order waits for the end of the fault. Its child's first attempt fails.
 const WORKFLOWS: [(&str, &str); 3] = [
@@ -27,27 +29,33 @@ struct Day {
 /// Starts the order `id` and a run of another team, causes a fault, and lets the order go on.
 async fn hold(folder: &Path, endpoint: &str, id: &str, filter: &str, safe_to_repeat: &[&str]) -> Day {
     let action = |name: &str, arguments: Value| json!({"type": "action", "name": name, "provider": {"type": "process", "path": "quorus", "arguments": arguments}});
+    let other = if id == "repair" {
+        json!(["runs", "retry", "other-first", "--reason", "r"])
+    } else {
+        json!(["start", "other", "--id", format!("other-{id}")])
+    };
     let have_ended = json!({"type": "process", "path": "quorus-chaos", "arguments": ["probe", "runs-ended", "--target", "${target}", "--filter", filter]});
     let experiment = json!({
         "title": "t", "description": "d", "configuration": {"pod": "quorus-1"},
         "steady-state-hypothesis": {"title": "h", "probes": [{"type": "probe", "name": "p", "tolerance": 0, "provider": have_ended}]},
         "method": [
             action("Order", json!(["start", "order", "--id", id])),
-            action("Another team", json!(["start", "other"])),
-            {"type": "action", "name": "Delete it", "fault": "pod ${pod}", "provider": {"type": "process", "path": "true"}},
+            action("Another team", other),
+            {"type": "action", "name": "Delete it", "fault": "pod ${pod}", "provider": {"type": "process", "path": "printenv", "arguments": ["QUORUS_KEY"]}},
             action("Go on", json!(["runs", "signal", id, "go"])),
         ],
         "extensions": [{"name": "quorus", "safe_to_repeat": safe_to_repeat}],
     });
     fs::write(folder.join(format!("{id}.json")), experiment.to_string()).unwrap();
     let mut command = Command::new(PROGRAM);
-    command.current_dir(folder).args(["run", &format!("{id}.json"), "--target", endpoint, "--runs-of", filter]);
+    command.current_dir(folder).env("QUORUS_KEY", KEY).args(["run", &format!("{id}.json"), "--target", endpoint, "--runs-of", filter]);
     let output = command.args(["--hypothesis-strategy", "after-method-only"]).output().await.unwrap();
     let results = fs::read_dir(folder.join("results").join(id)).unwrap().next().unwrap().unwrap().path();
     let read = |name: &str| fs::read_to_string(results.join(name)).unwrap_or_else(|_| panic!("{name}: {}", said(&output)));
     for history in fs::read_dir(results.join("audit")).into_iter().flatten() {
         assert!(!String::from_utf8_lossy(&fs::read(history.unwrap().path()).unwrap()).contains("a secret"));
     }
+    assert!(!read("journal.json").contains(KEY));
     Day { code: output.status.code(), said: said(&output), results: read("results.json").parse().unwrap(), report: read("report.html") }
 }
 
@@ -85,9 +93,14 @@ async fn only_the_selected_runs_and_their_children_decide_the_verdict() {
     let counts =
         ["runs", "runs.hit", "runs.failed", "runs.repeated", "faults"].map(|name| valid.results["coverage"][name].as_u64().unwrap());
     assert_eq!(counts, [2, 1, 0, 1, 1]);
+    assert!(valid.results["coverage"]["pause_ms"].is_u64(), "the answers of the cluster are measured");
 
     let failed = hold(folder, &endpoint, "third", "workflow=other", &[]).await;
     assert!(failed.code == Some(1) && failed.said.contains("Broken in step fails"), "{}", failed.said);
+    assert!(failed.said.contains("VIOLATED: 1 run failed."), "{}", failed.said);
+
+    let repaired = hold(folder, &endpoint, "repair", "workflow=other", &[]).await;
+    assert!(repaired.results["coverage"]["runs"] == 1 && repaired.said.contains("other/fails in 1 run"), "{}", repaired.said);
 
     let none = hold(folder, &endpoint, "fourth", "workflow=none", &[]).await;
     assert!(none.code == Some(2) && none.said.contains("no run was selected"), "{}", none.said);

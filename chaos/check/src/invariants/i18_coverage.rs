@@ -3,7 +3,7 @@
 //! - The counts meet the demands in `expects` of the setup. [`crate::coverage`] lists the names, [`crate::demand`]
 //!   their prefixes. A limit that is not kept is a violation, because it breaks a promise of the cluster.
 //!   A fault that hit no work does not count.
-//! - The test runner itself reported no error.
+//! - The test runner reported no error, such as a failed action or an interruption.
 //! - At least one operation succeeded.
 //!
 //! If any of these does not hold, the verdict on the experiment is unknown or, with a violation
@@ -32,7 +32,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
 pub(crate) fn demands(joined: &Joined<'_>, findings: &mut Findings) {
     let coverage = joined.coverage();
     for error in &joined.evidence.harness_errors {
-        findings.unknown(format!("the runner itself had a fault: {error}"));
+        findings.unknown(error);
     }
     findings.look();
     // `expects` for an invariant, such as `I7`, is checked with that invariant.

@@ -43,6 +43,8 @@ pub struct RecordedRun {
     pub workflow: String,
     /// Uid of the parent run; empty if the run has no parent.
     pub parent_uid: String,
+    /// The step of the parent that started it; empty if that is not known.
+    pub parent_step: String,
     /// Status of the run, as `RUN_STATUS_…`.
     pub status: String,
     /// The events in their order, from sequence 1.
@@ -120,13 +122,14 @@ impl RecordedRun {
             run_id: run.run_id,
             run_uid: run.run_uid,
             workflow: run.workflow,
+            parent_step: run.parent.as_ref().map(|parent| parent.step.clone()).unwrap_or_default(),
             parent_uid: run.parent.map(|parent| parent.run_uid).unwrap_or_default(),
             events: Vec::new(),
         }
     }
 
     fn to_wire(&self, shard: u32) -> Run {
-        let parent = RunParent { run_uid: self.parent_uid.clone(), ..RunParent::default() };
+        let parent = RunParent { run_uid: self.parent_uid.clone(), step: self.parent_step.clone(), ..RunParent::default() };
         Run {
             namespace: self.namespace.clone(),
             run_id: self.run_id.clone(),
@@ -147,6 +150,7 @@ mod tests {
 
     fn replica() -> Replica {
         let run = |uid: &str, events: u64| RecordedRun {
+            parent_step: "pay".to_owned(),
             namespace: "default".to_owned(),
             run_id: format!("run-{uid}"),
             run_uid: uid.to_owned(),

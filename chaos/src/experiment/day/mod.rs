@@ -18,6 +18,7 @@
 //! also after an interruption. If a step of the day itself fails, that is written to
 //! `harness.jsonl`, and the verdict is then never valid.
 
+mod answers;
 pub mod collect;
 mod own_faults;
 mod own_runs;

@@ -14,9 +14,11 @@ use quorus_sdk::monotonic_us;
 use tokio::time::{sleep, timeout};
 
 use super::{
+    answers::Answers,
     collect,
     selection::Selection,
     stages::{AGAIN, Day, Outcome},
+    suits::{must_be_counted, must_select_steadily},
     tools::Cluster,
 };
 
@@ -32,12 +34,15 @@ impl Day {
         cluster: Option<&Cluster>,
         outcome: &mut Outcome,
     ) -> anyhow::Result<()> {
+        must_select_steadily(&own.filter)?;
+        must_be_counted(self.about.game_day.expects.keys(), cluster.is_some())?;
         let own = OwnRuns { began_us: monotonic_us(), ..own };
         self.show.part(&format!("own runs: {}", own.in_words()));
         let begun = self.stops.method.run_until_cancelled(Selection::begin(endpoints, &own)).await;
         let mut selection =
             begun.context("interrupted before the experiment")?.context("nothing was done, because the runs can't be read")?;
         self.show.say(&format!("  {} in progress", selection.due()));
+        let answers = Answers::watch(endpoints, &own.namespace)?;
         self.play(self.wait_for_runs(&mut selection), outcome).await;
         let healed_us = match cluster {
             Some(cluster) => self.heal(cluster, outcome).await,
@@ -52,6 +57,7 @@ impl Day {
         }
         self.show.part("reading the histories");
         self.stops.rollbacks.run_until_cancelled(selection.advance(false)).await.context("interrupted while reading the histories")??;
+        let probes = answers.finish().await?;
         let (replicas, missing) = selection.into_evidence();
         outcome.harness_errors.extend(missing);
 
@@ -59,7 +65,7 @@ impl Day {
         let expects = [(name.to_owned(), self.about.game_day.expects.get(name).copied().unwrap_or(limit))].into();
         let (began_us, harness_errors) = (own.began_us, outcome.harness_errors.clone());
         let setup = Setup { own_runs: Some(own), expects, ..Setup::default() };
-        self.results.write(&Evidence { setup, replicas, harness_errors, ..Evidence::default() })?;
+        self.results.write(&Evidence { setup, probes, replicas, harness_errors, ..Evidence::default() })?;
         if let Some(cluster) = cluster {
             collect::gather_faults_and_logs(&cluster.folder, &self.results)?;
         }

@@ -1,13 +1,14 @@
 //! Finds a team's own runs, waits for them, and reads their histories. It only reads, so a viewer's key is enough.
 //!
-//! Selected are the runs that match the filter and are open at the begin, or start before the first [`Selection::advance`],
-//! and all their child runs. That needs no clock of this machine: later runs are those after the newest one at the begin.
+//! Selected are the runs that match the filter and are in progress at some time between the begin and the first
+//! [`Selection::advance`], and all their child runs. That needs no clock of this machine: the begin is a time of the cluster.
 //!
 //! Invariant: inputs, outputs and the messages of failures are not kept, so that the results can be handed on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
+use chrono::{DateTime, SecondsFormat, Utc};
 use futures::future::try_join_all;
 use quorus_check::record::{OwnRuns, RecordedRun, Replica};
 use quorus_proto::v1::{EventType, Failure, GetRunHistoryRequest, GetRunRequest, HistoryEvent, ListRunsRequest, Run, RunStatus};
@@ -26,14 +27,40 @@ const IN_PROGRESS: [RunStatus; 5] =
 /// The selected runs.
 pub(super) struct Selection {
     client: Client,
-    /// The request for the runs that start after the begin, with the uids of older ones that it finds, too. None once it is answered.
-    later: Option<(ListRunsRequest, BTreeSet<String>)>,
+    /// None once the runs that started or went on after the begin are selected.
+    begin: Option<Begin>,
     /// Ids of the runs that are still to be read, by uid.
     due: BTreeMap<String, String>,
     /// The runs that were read, by uid, each with its shard.
     read: BTreeMap<String, (u32, RecordedRun)>,
     /// Ids of the runs that were removed before they could be read.
     removed: BTreeSet<String>,
+}
+
+/// What tells the runs of the game day from older ones.
+#[derive(Clone)]
+struct Begin {
+    /// The request for all runs that match.
+    matching: ListRunsRequest,
+    /// The time of the cluster, or a moment before.
+    at: DateTime<Utc>,
+    /// The runs that had ended in that moment, or needed attention, by uid.
+    older: BTreeMap<String, Run>,
+}
+
+impl Begin {
+    fn waiting(&self) -> ListRunsRequest {
+        ListRunsRequest { statuses: vec![RunStatus::NeedsAttention.into()], ..self.matching.clone() }
+    }
+
+    fn ended(&self) -> ListRunsRequest {
+        let filter = format!("{} ended>={}", self.matching.filter, self.at.to_rfc3339_opts(SecondsFormat::Secs, true));
+        ListRunsRequest { filter, ..self.matching.clone() }
+    }
+
+    fn in_progress(&self) -> ListRunsRequest {
+        ListRunsRequest { statuses: IN_PROGRESS.map(i32::from).to_vec(), ..self.matching.clone() }
+    }
 }
 
 enum Found {
@@ -56,12 +83,14 @@ impl Selection {
             max_staleness: Some(Default::default()),
             ..Default::default()
         };
-        let newest = list(&client, matching.clone(), 1).await?;
-        let open =
-            list(&client, ListRunsRequest { statuses: IN_PROGRESS.map(i32::from).to_vec(), ..matching.clone() }, RUNS_MAX + 1).await?;
-        let later = ListRunsRequest { started_after: newest.first().and_then(|run| run.started_at), ..matching };
-        let later = Some((later, newest.into_iter().map(|run| run.run_uid).collect()));
-        let mut selection = Self { client, later, due: BTreeMap::new(), read: BTreeMap::new(), removed: BTreeSet::new() };
+        let as_of = client.list_runs(ListRunsRequest { page_size: 1, ..matching.clone() }).await.context("listing runs")?.as_of;
+        let at = as_of.and_then(|time| DateTime::from_timestamp(time.seconds, 0)).context("the cluster did not say its time")?;
+        let mut begin = Begin { matching, at, older: BTreeMap::new() };
+        for request in [begin.ended(), begin.waiting()] {
+            begin.older.extend(list(&client, request, RUNS_MAX).await?.into_iter().map(|run| (run.run_uid.clone(), run)));
+        }
+        let open = list(&client, begin.in_progress(), RUNS_MAX + 1).await?;
+        let mut selection = Self { client, begin: Some(begin), due: BTreeMap::new(), read: BTreeMap::new(), removed: BTreeSet::new() };
         selection.select(open.into_iter().map(|run| (run.run_uid, run.run_id)))?;
         Ok(selection)
     }
@@ -73,10 +102,16 @@ impl Selection {
 
     /// Reads the runs that are due. If it `waits`, it returns at the first run that is in progress, which stays due.
     pub(super) async fn advance(&mut self, waits: bool) -> anyhow::Result<()> {
-        if let Some((request, older)) = self.later.clone() {
-            let runs = list(&self.client, request, RUNS_MAX + older.len() + 1).await?;
-            self.select(runs.into_iter().filter(|run| !older.contains(&run.run_uid)).map(|run| (run.run_uid, run.run_id)))?;
-            self.later = None;
+        if let Some(begin) = self.begin.clone() {
+            // In this order, a run that gets on meanwhile is in a later list.
+            for request in [begin.in_progress(), begin.waiting(), begin.ended()] {
+                for run in list(&self.client, request, RUNS_MAX + begin.older.len() + 1).await? {
+                    if self.has_moved(&begin, &run).await? {
+                        self.select([(run.run_uid, run.run_id)])?;
+                    }
+                }
+            }
+            self.begin = None;
         }
         let mut goes_on = true;
         while goes_on && !self.due.is_empty() {
@@ -114,6 +149,20 @@ impl Selection {
             format!("{} selected runs were removed before they were read, such as {first}; raise their `retention`", self.removed.len())
         });
         (shards.into_iter().map(|(shard, runs)| Replica { shard, runs, ..Replica::default() }).collect(), missing)
+    }
+
+    /// False if the run stands where it stood at the begin.
+    async fn has_moved(&self, begin: &Begin, run: &Run) -> anyhow::Result<bool> {
+        if begin.older.get(&run.run_uid).is_none_or(|older| (older.status, older.ended_at) != (run.status, run.ended_at)) {
+            return Ok(true);
+        }
+        if run.status() != RunStatus::NeedsAttention || !run.repaired {
+            return Ok(false);
+        }
+        // Only the history shows whether it needs attention again after a repair.
+        let events = self.history(run).await.with_context(|| format!("reading the run {}", run.run_id))?;
+        let repaired = events.iter().rfind(|event| event.r#type() == EventType::Repaired).and_then(|event| event.time);
+        Ok(repaired.is_some_and(|time| time.seconds >= begin.at.timestamp()))
     }
 
     /// Adds runs, each as uid and id.

@@ -307,7 +307,7 @@ impl Day {
                 // If a fault could not be injected, nothing is proven. As an error of the game day,
                 // it prevents a valid verdict.
                 if self.options.dry.is_none() {
-                    outcome.harness_errors.extend(journal.actions_that_failed());
+                    outcome.harness_errors.extend(journal.actions_that_failed().iter().map(|action| format!("an action failed: {action}")));
                 }
                 if journal.status != Status::Completed {
                     let status = format!("{:?}", journal.status).to_lowercase();

@@ -166,7 +166,7 @@ async fn the_journal_has_the_shape_of_the_chaos_toolkit_and_no_secrets() {
     let mut experiment = read(&root.to_string()).0.unwrap();
     experiment.method[2].provider = super::super::model::Provider::Process { path: "/no/such/program".to_owned(), arguments: Value::Null };
     let journal = played(&experiment, &Options::default()).await;
-    assert_eq!(journal.actions_that_failed(), ["fails: exit code 3: "]);
+    assert_eq!(journal.actions_that_failed(), ["fails: exit code 3"]);
     let value = serde_json::to_value(&journal).unwrap();
     assert!(!value.to_string().contains("s3cret-value"), "{value}");
     assert_eq!(value["run"][0]["output"]["stdout"], "***\n");

@@ -25,8 +25,10 @@ impl Page<'_> {
                 @if !summary.reasons.is_empty() { ul { (items(&summary.reasons)) } }
             }
             section.summary {
-                h2 { "Broken on purpose" }
-                ul { (items(&summary.broken)) }
+                @if !summary.broken.is_empty() {
+                    h2 { "Broken on purpose" }
+                    ul { (items(&summary.broken)) }
+                }
                 @if !summary.figures.is_empty() {
                     h2 { "What happened to the runs" }
                     ul.facts {

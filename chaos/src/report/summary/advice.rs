@@ -46,6 +46,12 @@ fn for_own_runs(material: &Material, own: &OwnRuns, impact: &Impact) -> Vec<Stri
     if let Some((id, _)) = impact.failed.first() {
         next.push(format!("Find out why runs failed: {}. If failures are expected, set `max.runs.failed` in `expects`.", describe(id)));
     }
+    if let Some((id, status)) = impact.stopped.first() {
+        next.push(format!("Find out why runs were {status}, and what remains of their steps: {}.", describe(id)));
+    }
+    if let Some((id, _)) = impact.failed_items.first() {
+        next.push(format!("Find out why items failed: {}.", describe(id)));
+    }
     if let Some(steps) = some(impact.repeated_steps.keys().filter(|step| !own.may_repeat(step)).map(|step| format!("`{step}`"))) {
         next.push(format!(
             "Check whether {steps} had its effect twice; `quorus drill` tests that. If so, use the step's idempotency key, or `on_crash: \

@@ -109,8 +109,8 @@ async fn a_whole_day_is_held_in_its_order_and_leaves_its_evidence() {
 async fn a_fault_that_could_not_be_made_is_told_to_the_judge() {
     let trial = hold("broken", Target::Private, "2", |_| {}).await;
     assert_eq!(trial.outcome.judgement, Some(Judgement::Unknown));
-    assert_eq!(trial.outcome.harness_errors, ["f: exit code 1: error: no such fault"]);
-    assert_eq!(trial.result("harness.jsonl"), "\"f: exit code 1: error: no such fault\"\n");
+    assert_eq!(trial.outcome.harness_errors, ["an action failed: f: exit code 1: error: no such fault"]);
+    assert_eq!(trial.result("harness.jsonl"), "\"an action failed: f: exit code 1: error: no such fault\"\n");
 }
 
 fn told(name: &str) -> impl FnOnce(&mut Day) {
