@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_secrets::read_text;
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../../experiments/", $name, ".json")))),*] };
@@ -112,17 +113,6 @@ pub fn find(name: &str) -> anyhow::Result<Entry> {
     }
     let names: Vec<&str> = SHIPPED.iter().chain(FOR_OWN_CLUSTERS).map(|(name, _)| *name).collect();
     bail!("there is no file and no shipped experiment `{name}`; shipped are: {}", names.join(", "))
-}
-
-/// Reads UTF-8, or UTF-16 with a byte-order mark, as shells of Windows write it.
-pub(super) fn read_text(path: &Path) -> anyhow::Result<String> {
-    let bytes = std::fs::read(path)?;
-    let text = match bytes.as_chunks::<2>() {
-        ([[0xff, 0xfe], pairs @ ..], []) => String::from_utf16(&pairs.iter().copied().map(u16::from_le_bytes).collect::<Vec<_>>()).ok(),
-        ([[0xfe, 0xff], pairs @ ..], []) => String::from_utf16(&pairs.iter().copied().map(u16::from_be_bytes).collect::<Vec<_>>()).ok(),
-        _ => str::from_utf8(&bytes).ok().map(|text| text.trim_start_matches('\u{feff}').to_owned()),
-    };
-    text.context("it is no text in UTF-8 or UTF-16; save it as UTF-8")
 }
 
 fn from_file(path: &Path) -> anyhow::Result<Entry> {

@@ -9,12 +9,10 @@
 use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context as _, bail};
+use quorus_secrets::read_text;
 use serde_json::{Map, Value};
 
-use super::{
-    library::read_text,
-    model::{Experiment, Setting},
-};
+use super::model::{Experiment, Setting};
 
 /// The text that replaces secrets.
 pub const MASK: &str = "***";

@@ -80,7 +80,7 @@ fn headline(material: &Material, impact: Option<&Impact>) -> String {
         "violated" if promises.is_empty() => "A limit of the experiment was exceeded.",
         "violated" => return format!("A promise was broken: {}.", promises.join("; ")),
         "deviated" => "The hypothesis held before the faults, but not after them or during them.",
-        "none" => "No run was judged, because this was a dry run, or had no cluster.",
+        "none" => "No run was judged, because this game day was a dry run, had no cluster, or selected no runs.",
         _ => "Nothing was proven.",
     }
     .to_owned()

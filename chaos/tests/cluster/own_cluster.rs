@@ -104,6 +104,12 @@ async fn only_the_selected_runs_and_their_children_decide_the_verdict() {
 
     let none = hold(folder, &endpoint, "fourth", "workflow=none", &[]).await;
     assert!(none.code == Some(2) && none.said.contains("no run was selected"), "{}", none.said);
+
+    let action = json!({"type": "action", "name": "Nothing", "provider": {"type": "process", "path": "true"}});
+    fs::write(folder.join("plain.json"), json!({"title": "t", "description": "d", "method": [action]}).to_string()).unwrap();
+    let arguments = ["run", "plain.json", "--target", &endpoint, "--no-workload"];
+    let unjudged = Command::new(PROGRAM).current_dir(folder).args(arguments).output().await.unwrap();
+    assert!(unjudged.status.success() && said(&unjudged).contains("--runs-of"), "{}", said(&unjudged));
     cluster.stop().await;
 }
 

@@ -62,6 +62,8 @@ pub struct Day {
     pub target: Target,
     /// Allows a cluster on other machines.
     pub allow_remote: bool,
+    /// Starts no workload, because another program provides one.
+    pub no_workload: bool,
     /// The runs that are judged instead of a workload.
     pub own_runs: Option<OwnRuns>,
     /// Which settings of the workload the command line has set.
@@ -211,7 +213,7 @@ impl Day {
         }
         let watch = cluster.filter(|_| self.target != Target::Private).map(|cluster| Watch::from_now(&cluster.folder)).unwrap_or_default();
         let began_us = monotonic_us();
-        let loaded = cluster.filter(|_| self.options.dry.is_none());
+        let loaded = cluster.filter(|_| !self.no_workload && self.options.dry.is_none());
         if let Some(cluster) = loaded {
             outcome.choice = self.choose_rate(cluster).await;
         }

@@ -77,11 +77,11 @@ pub struct RunArgs {
     /// `quorus-chaos worker`]
     #[arg(long, value_name = "COMMAND")]
     pub worker_command: Option<String>,
-    /// Starts no workload, and judges the histories of your own runs instead. That is always so with addresses as the target
+    /// Starts no workload, because another program provides one. Then there is no verdict, unless runs are selected
     #[arg(long)]
     pub no_workload: bool,
-    /// The same, but only for the runs that match this filter, as in `quorus runs list --filter`, and their child runs [default: as the
-    /// experiment says, else all runs of the namespace]
+    /// Starts no workload, and judges your own runs that match this filter, as in `quorus runs list --filter`, and their child runs. An
+    /// empty filter selects all runs of the namespace [default: as the experiment says; all runs if the target has addresses]
     #[arg(long, value_name = "FILTER")]
     pub runs_of: Option<String>,
     /// Namespace of your own runs
@@ -170,7 +170,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         kernel: std::fs::read_to_string("/proc/sys/kernel/osrelease").map(|text| text.trim().to_owned()).unwrap_or_default(),
         game_day: experiment.game_day.clone(),
         target: if args.target == Target::Private { String::new() } else { args.target.to_string() },
-        no_workload: own_runs.is_some() || args.target == Target::None || args.dry.is_some(),
+        no_workload: args.no_workload || own_runs.is_some() || args.target == Target::None || args.dry.is_some(),
         again: again(&args, None),
         begun: now(),
         ..About::default()
@@ -184,6 +184,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         experiment,
         target: args.target.clone(),
         allow_remote: args.allow_remote,
+        no_workload: args.no_workload,
         own_runs,
         given: Given { rate: args.rate.is_some(), runs: args.runs.is_some() },
         keep: args.keep,
@@ -231,13 +232,13 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
 /// The runs that are judged instead of a workload, if any. Fails if the flags contradict that.
 fn own_runs(args: &RunArgs, day: &GameDay) -> anyhow::Result<Option<OwnRuns>> {
     let filter = args.runs_of.as_ref().or(day.runs_of.as_ref());
-    if filter.is_none() && !args.no_workload && !matches!(args.target, Target::Addresses(_)) {
+    if filter.is_none() && (args.no_workload || !matches!(args.target, Target::Addresses(_))) {
         return Ok(None);
     }
     if filter.is_some() && args.target == Target::Private {
         bail!("this game day judges your own runs, and a new private cluster has none; name your cluster with --target ADDRESSES");
     }
-    if !args.no_workload && (args.runs.is_some() || args.rate.is_some() || args.mix.is_some()) {
+    if args.runs.is_some() || args.rate.is_some() || args.mix.is_some() {
         bail!("this game day judges your own runs, and starts no workload; leave out --runs, --rate and --mix");
     }
     let (namespace, safe_to_repeat) = (args.namespace.clone(), day.safe_to_repeat.clone());

@@ -27,7 +27,10 @@ pub(super) fn of(material: &Material, impact: Option<&Impact>) -> Vec<String> {
             next.push("Try another fault. `quorus drill` tests whether your steps survive a repetition, and are undone.".to_owned())
         }
         "valid" => next.push("Nothing needs repair. This tested Quorus with generated workflows; `quorus drill` tests yours.".to_owned()),
-        "none" => next.push("For a verdict, hold the game day without `--dry`, and with a cluster as `--target`.".to_owned()),
+        "none" => next.push(
+            "For a verdict, name a cluster with `--target`, and leave out `--dry`. With `--no-workload`, select your runs with `--runs-of`."
+                .to_owned(),
+        ),
         "unknown" => next.push(format!("Remove the causes above, and hold the game day again{again}")),
         _ if next.is_empty() => next.push(format!("Find the cause in the timeline of the report, and hold the game day again{again}")),
         _ => {}

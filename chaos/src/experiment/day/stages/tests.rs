@@ -58,6 +58,7 @@ async fn hold(fault: &str, target: Target, judged: &str, before: impl FnOnce(&mu
         options: Options { environment: environment.clone(), ..Options::default() },
         target,
         allow_remote: false,
+        no_workload: false,
         own_runs: None,
         given: Given::default(),
         keep: false,
