@@ -578,7 +578,9 @@ type Run struct {
 	// The values that the run is found by, as the `search` of its workflow names them. Each is "[redacted]" with `data_hidden`.
 	Search map[string]string `protobuf:"bytes,74,rep,name=search,proto3" json:"search,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// How many of its items have failed for good, and were neither redriven nor discarded. Counting stops at 100. Only in lists that were asked `with_failed_items`.
-	FailedItems   uint32 `protobuf:"varint,75,opt,name=failed_items,json=failedItems,proto3" json:"failed_items,omitempty"`
+	FailedItems uint32 `protobuf:"varint,75,opt,name=failed_items,json=failedItems,proto3" json:"failed_items,omitempty"`
+	// True while a durable function of the run waits for other code.
+	Blocked       bool `protobuf:"varint,90,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -912,6 +914,13 @@ func (x *Run) GetFailedItems() uint32 {
 		return x.FailedItems
 	}
 	return 0
+}
+
+func (x *Run) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
 }
 
 // RunCounts says how often something happened in the history of a run.
@@ -1749,7 +1758,17 @@ type JournalState struct {
 	// The signals that end this wait.
 	Signals []string `protobuf:"bytes,5,rep,name=signals,proto3" json:"signals,omitempty"`
 	// How many waits have ended. Each has led to an attempt that is no retry.
-	Waits         uint32 `protobuf:"varint,6,opt,name=waits,proto3" json:"waits,omitempty"`
+	Waits uint32 `protobuf:"varint,6,opt,name=waits,proto3" json:"waits,omitempty"`
+	// How many attempts in a row were blocked. The `failure` of the step says why. 0 if the function is not blocked.
+	Blocked uint32 `protobuf:"varint,7,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// The child runs that it has started with a BEGIN, and whose end it has not got yet. At most the first 100.
+	Children []*ChildState `protobuf:"bytes,8,rep,name=children,proto3" json:"children,omitempty"`
+	// How many these are in all.
+	ChildrenCount uint32 `protobuf:"varint,9,opt,name=children_count,json=childrenCount,proto3" json:"children_count,omitempty"`
+	// How often it has continued with a new input.
+	Round uint64 `protobuf:"varint,10,opt,name=round,proto3" json:"round,omitempty"`
+	// True if its step was cancelled, and it tidies up.
+	TidyingUp     bool `protobuf:"varint,11,opt,name=tidying_up,json=tidyingUp,proto3" json:"tidying_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1824,6 +1843,41 @@ func (x *JournalState) GetWaits() uint32 {
 		return x.Waits
 	}
 	return 0
+}
+
+func (x *JournalState) GetBlocked() uint32 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *JournalState) GetChildren() []*ChildState {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *JournalState) GetChildrenCount() uint32 {
+	if x != nil {
+		return x.ChildrenCount
+	}
+	return 0
+}
+
+func (x *JournalState) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
+func (x *JournalState) GetTidyingUp() bool {
+	if x != nil {
+		return x.TidyingUp
+	}
+	return false
 }
 
 // ScopeCounts tells how the items, iterations or steps of a scope stand.
@@ -2156,7 +2210,7 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"\adetails\x18\x03 \x01(\v2\x12.quorus.v1.PayloadR\adetails\x12#\n" +
 	"\rnon_retryable\x18\x04 \x01(\bR\fnonRetryable\x12!\n" +
 	"\fnothing_done\x18\x05 \x01(\bR\vnothingDone\x12$\n" +
-	"\x0eretry_after_ms\x18\x06 \x01(\x04R\fretryAfterMs\"\xc2\x0f\n" +
+	"\x0eretry_after_ms\x18\x06 \x01(\x04R\fretryAfterMs\"\xdc\x0f\n" +
 	"\x03Run\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x15\n" +
 	"\x06run_id\x18\x02 \x01(\tR\x05runId\x12\x17\n" +
@@ -2212,7 +2266,8 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"\vdata_hidden\x18I \x01(\bR\n" +
 	"dataHidden\x122\n" +
 	"\x06search\x18J \x03(\v2\x1a.quorus.v1.Run.SearchEntryR\x06search\x12!\n" +
-	"\ffailed_items\x18K \x01(\rR\vfailedItems\x1a9\n" +
+	"\ffailed_items\x18K \x01(\rR\vfailedItems\x12\x18\n" +
+	"\ablocked\x18Z \x01(\bR\ablocked\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a8\n" +
@@ -2303,14 +2358,21 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"ItemRepair\x12$\n" +
 	"\x0eredrive_run_id\x18\x01 \x01(\tR\fredriveRunId\x12\x1a\n" +
 	"\bredriven\x18\x02 \x01(\bR\bredriven\x12\x1c\n" +
-	"\tdiscarded\x18\x03 \x01(\bR\tdiscarded\"\x9e\x01\n" +
+	"\tdiscarded\x18\x03 \x01(\bR\tdiscarded\"\xc7\x02\n" +
 	"\fJournalState\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\rR\x06length\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1c\n" +
 	"\tpublished\x18\x03 \x03(\tR\tpublished\x12\x12\n" +
 	"\x04wait\x18\x04 \x01(\tR\x04wait\x12\x18\n" +
 	"\asignals\x18\x05 \x03(\tR\asignals\x12\x14\n" +
-	"\x05waits\x18\x06 \x01(\rR\x05waits\"\x89\x01\n" +
+	"\x05waits\x18\x06 \x01(\rR\x05waits\x12\x18\n" +
+	"\ablocked\x18\a \x01(\rR\ablocked\x121\n" +
+	"\bchildren\x18\b \x03(\v2\x15.quorus.v1.ChildStateR\bchildren\x12%\n" +
+	"\x0echildren_count\x18\t \x01(\rR\rchildrenCount\x12\x14\n" +
+	"\x05round\x18\n" +
+	" \x01(\x04R\x05round\x12\x1d\n" +
+	"\n" +
+	"tidying_up\x18\v \x01(\bR\ttidyingUp\"\x89\x01\n" +
 	"\vScopeCounts\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\rR\x05total\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\rR\astarted\x12\x1c\n" +
@@ -2451,16 +2513,17 @@ var file_quorus_v1_common_proto_depIdxs = []int32{
 	23, // 38: quorus.v1.StepState.usage:type_name -> quorus.v1.StepState.UsageEntry
 	15, // 39: quorus.v1.StepState.journal:type_name -> quorus.v1.JournalState
 	14, // 40: quorus.v1.StepState.repair:type_name -> quorus.v1.ItemRepair
-	12, // 41: quorus.v1.ApprovalState.decisions:type_name -> quorus.v1.Decision
-	0,  // 42: quorus.v1.ChildState.status:type_name -> quorus.v1.RunStatus
-	24, // 43: quorus.v1.Override.until:type_name -> google.protobuf.Timestamp
-	24, // 44: quorus.v1.Override.since:type_name -> google.protobuf.Timestamp
-	4,  // 45: quorus.v1.Override.by:type_name -> quorus.v1.Principal
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	18, // 41: quorus.v1.JournalState.children:type_name -> quorus.v1.ChildState
+	12, // 42: quorus.v1.ApprovalState.decisions:type_name -> quorus.v1.Decision
+	0,  // 43: quorus.v1.ChildState.status:type_name -> quorus.v1.RunStatus
+	24, // 44: quorus.v1.Override.until:type_name -> google.protobuf.Timestamp
+	24, // 45: quorus.v1.Override.since:type_name -> google.protobuf.Timestamp
+	4,  // 46: quorus.v1.Override.by:type_name -> quorus.v1.Principal
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_common_proto_init() }

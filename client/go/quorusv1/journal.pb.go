@@ -36,6 +36,16 @@ const (
 	JournalKind_JOURNAL_KIND_WAIT JournalKind = 2
 	// The function has published a value.
 	JournalKind_JOURNAL_KIND_PUBLISH JournalKind = 3
+	// A call has begun. A later entry names this one as its `begin`. With `child`, it starts a child run. Since format 6.
+	JournalKind_JOURNAL_KIND_BEGIN JournalKind = 4
+	// The function has cancelled the child run that `begin` names. Since format 6.
+	JournalKind_JOURNAL_KIND_CANCEL JournalKind = 5
+	// The function has taken the new way of the patch with this name. Since format 6.
+	JournalKind_JOURNAL_KIND_PATCH JournalKind = 6
+	// A person has retried the task, and has kept its journal. Only nodes write these entries. Since format 6.
+	JournalKind_JOURNAL_KIND_RETRY JournalKind = 7
+	// The step was cancelled, and the function may tidy up. Only nodes write these entries. Since format 6.
+	JournalKind_JOURNAL_KIND_STOP JournalKind = 8
 )
 
 // Enum value maps for JournalKind.
@@ -45,12 +55,22 @@ var (
 		1: "JOURNAL_KIND_STEP",
 		2: "JOURNAL_KIND_WAIT",
 		3: "JOURNAL_KIND_PUBLISH",
+		4: "JOURNAL_KIND_BEGIN",
+		5: "JOURNAL_KIND_CANCEL",
+		6: "JOURNAL_KIND_PATCH",
+		7: "JOURNAL_KIND_RETRY",
+		8: "JOURNAL_KIND_STOP",
 	}
 	JournalKind_value = map[string]int32{
 		"JOURNAL_KIND_UNSPECIFIED": 0,
 		"JOURNAL_KIND_STEP":        1,
 		"JOURNAL_KIND_WAIT":        2,
 		"JOURNAL_KIND_PUBLISH":     3,
+		"JOURNAL_KIND_BEGIN":       4,
+		"JOURNAL_KIND_CANCEL":      5,
+		"JOURNAL_KIND_PATCH":       6,
+		"JOURNAL_KIND_RETRY":       7,
+		"JOURNAL_KIND_STOP":        8,
 	}
 )
 
@@ -92,13 +112,13 @@ type JournalEntry struct {
 	Call uint32 `protobuf:"varint,3,opt,name=call,proto3" json:"call,omitempty"`
 	// How many entries the function had got when it made the call. Nodes don't read it.
 	After uint32 `protobuf:"varint,4,opt,name=after,proto3" json:"after,omitempty"`
-	// Helps a library to tell calls with the same name apart, at most 32 bytes. Nodes don't read it, and show it only to workers.
+	// Helps a library to tell calls with the same name apart, at most 32 bytes. Nodes don't read it, and show it only to those who may see outputs.
 	Fingerprint []byte `protobuf:"bytes,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	// The result of a step, the payload of a signal, the output of a child run, or the published value.
+	// The result of a step, the payload of a signal, the input or output of a child run, or the published value.
 	Value *Payload `protobuf:"bytes,6,opt,name=value,proto3" json:"value,omitempty"`
 	// Why a step or a child run has failed.
 	Failure *Failure `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
-	// When the call was made. The times of a wait are from the leader's clock, the others from the worker's.
+	// When the call was made. The times of a wait and of a BEGIN are from the leader's clock, the others from the worker's.
 	StartedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	// When the call ended.
 	EndedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
@@ -109,7 +129,17 @@ type JournalEntry struct {
 	// Who sent that signal.
 	Sender string `protobuf:"bytes,12,opt,name=sender,proto3" json:"sender,omitempty"`
 	// The child run that a wait was for.
-	ChildRunId    string `protobuf:"bytes,13,opt,name=child_run_id,json=childRunId,proto3" json:"child_run_id,omitempty"`
+	ChildRunId string `protobuf:"bytes,13,opt,name=child_run_id,json=childRunId,proto3" json:"child_run_id,omitempty"`
+	// The position of the call's BEGIN in the journal, from 1. 0 if it has none. Since format 6.
+	Begin uint32 `protobuf:"varint,14,opt,name=begin,proto3" json:"begin,omitempty"`
+	// Of a BEGIN: the workflow of the child run to start, with `value` as its input. It must be among the `children` of the task. Since format 6.
+	Child string `protobuf:"bytes,15,opt,name=child,proto3" json:"child,omitempty"`
+	// The id of the signal that ended a wait, or of the signal that a published value replies to. Since format 6.
+	SignalId string `protobuf:"bytes,16,opt,name=signal_id,json=signalId,proto3" json:"signal_id,omitempty"`
+	// True if the function is repairable. The entry then resets the counts of failures and preemptions, and a mismatch blocks the function from now on. Since format 6.
+	Repairable bool `protobuf:"varint,17,opt,name=repairable,proto3" json:"repairable,omitempty"`
+	// True if the function gets one more attempt when its step is cancelled from now on. Since format 6.
+	TidiesUp      bool `protobuf:"varint,18,opt,name=tidies_up,json=tidiesUp,proto3" json:"tidies_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -235,20 +265,282 @@ func (x *JournalEntry) GetChildRunId() string {
 	return ""
 }
 
+func (x *JournalEntry) GetBegin() uint32 {
+	if x != nil {
+		return x.Begin
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetChild() string {
+	if x != nil {
+		return x.Child
+	}
+	return ""
+}
+
+func (x *JournalEntry) GetSignalId() string {
+	if x != nil {
+		return x.SignalId
+	}
+	return ""
+}
+
+func (x *JournalEntry) GetRepairable() bool {
+	if x != nil {
+		return x.Repairable
+	}
+	return false
+}
+
+func (x *JournalEntry) GetTidiesUp() bool {
+	if x != nil {
+		return x.TidiesUp
+	}
+	return false
+}
+
+// JournalWait is one of the open waits of a function. It is for a time, for a signal, or for the first of both. Since format 6.
+type JournalWait struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The `name`, `call`, `after`, `fingerprint`, `begin`, `repairable` and `tidies_up` of the entry that will end the wait.
+	Entry *JournalEntry `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	// When the wait ends at the latest.
+	//
+	// Types that are valid to be assigned to Time:
+	//
+	//	*JournalWait_ForMs
+	//	*JournalWait_Until
+	Time isJournalWait_Time `protobuf_oneof:"time"`
+	// The wait ends with the oldest signal that has one of these names. At most 16.
+	Signals       []string `protobuf:"bytes,4,rep,name=signals,proto3" json:"signals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalWait) Reset() {
+	*x = JournalWait{}
+	mi := &file_quorus_v1_journal_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalWait) ProtoMessage() {}
+
+func (x *JournalWait) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_journal_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalWait.ProtoReflect.Descriptor instead.
+func (*JournalWait) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_journal_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *JournalWait) GetEntry() *JournalEntry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+func (x *JournalWait) GetTime() isJournalWait_Time {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *JournalWait) GetForMs() uint64 {
+	if x != nil {
+		if x, ok := x.Time.(*JournalWait_ForMs); ok {
+			return x.ForMs
+		}
+	}
+	return 0
+}
+
+func (x *JournalWait) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		if x, ok := x.Time.(*JournalWait_Until); ok {
+			return x.Until
+		}
+	}
+	return nil
+}
+
+func (x *JournalWait) GetSignals() []string {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+type isJournalWait_Time interface {
+	isJournalWait_Time()
+}
+
+type JournalWait_ForMs struct {
+	// After this many milliseconds.
+	ForMs uint64 `protobuf:"varint,2,opt,name=for_ms,json=forMs,proto3,oneof"`
+}
+
+type JournalWait_Until struct {
+	// At this time.
+	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3,oneof"`
+}
+
+func (*JournalWait_ForMs) isJournalWait_Time() {}
+
+func (*JournalWait_Until) isJournalWait_Time() {}
+
+// JournalWaits has all open waits of a function. Each that ends gets an entry, and the others stay open. Since format 6.
+type JournalWaits struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 1,000. A signal goes to the first that names it.
+	Waits []*JournalWait `protobuf:"bytes,1,rep,name=waits,proto3" json:"waits,omitempty"`
+	// The positions of the BEGIN entries of the child runs that the function waits for.
+	Children      []uint32 `protobuf:"varint,2,rep,packed,name=children,proto3" json:"children,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalWaits) Reset() {
+	*x = JournalWaits{}
+	mi := &file_quorus_v1_journal_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalWaits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalWaits) ProtoMessage() {}
+
+func (x *JournalWaits) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_journal_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalWaits.ProtoReflect.Descriptor instead.
+func (*JournalWaits) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_journal_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *JournalWaits) GetWaits() []*JournalWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *JournalWaits) GetChildren() []uint32 {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+// JournalAnswer has the entries of waits that have ended while their attempt went on. Since format 6.
+type JournalAnswer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whose.
+	Lease []byte `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	// How many entries the journal has before the first of these.
+	Offset uint32 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// Of the kind WAIT.
+	Entries       []*JournalEntry `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalAnswer) Reset() {
+	*x = JournalAnswer{}
+	mi := &file_quorus_v1_journal_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalAnswer) ProtoMessage() {}
+
+func (x *JournalAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_journal_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalAnswer.ProtoReflect.Descriptor instead.
+func (*JournalAnswer) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_journal_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *JournalAnswer) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *JournalAnswer) GetOffset() uint32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *JournalAnswer) GetEntries() []*JournalEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
 // JournalAppend adds entries to the journal of a task.
 type JournalAppend struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How many entries the journal has before the first of these. Entries that it has already are ignored, so an append may be repeated.
 	Offset uint32 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	// Of the kinds STEP and PUBLISH. Together at most 3 MiB, and each value at most 2 MiB.
-	Entries       []*JournalEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Of the kinds STEP, PUBLISH, BEGIN, CANCEL and PATCH. Together at most 3 MiB, and each value at most 2 MiB.
+	Entries []*JournalEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
+	// In place of `entries`: asks the node to end those of these waits that are over. Their entries come in a JournalAnswer, which may be lost.
+	// Nothing happens if none is over, or if the journal has more than `offset` entries. Since format 6.
+	Poll          *JournalWaits `protobuf:"bytes,3,opt,name=poll,proto3" json:"poll,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JournalAppend) Reset() {
 	*x = JournalAppend{}
-	mi := &file_quorus_v1_journal_proto_msgTypes[1]
+	mi := &file_quorus_v1_journal_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -260,7 +552,7 @@ func (x *JournalAppend) String() string {
 func (*JournalAppend) ProtoMessage() {}
 
 func (x *JournalAppend) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_journal_proto_msgTypes[1]
+	mi := &file_quorus_v1_journal_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -273,7 +565,7 @@ func (x *JournalAppend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalAppend.ProtoReflect.Descriptor instead.
 func (*JournalAppend) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_journal_proto_rawDescGZIP(), []int{1}
+	return file_quorus_v1_journal_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *JournalAppend) GetOffset() uint32 {
@@ -290,11 +582,18 @@ func (x *JournalAppend) GetEntries() []*JournalEntry {
 	return nil
 }
 
+func (x *JournalAppend) GetPoll() *JournalWaits {
+	if x != nil {
+		return x.Poll
+	}
+	return nil
+}
+
 var File_quorus_v1_journal_proto protoreflect.FileDescriptor
 
 const file_quorus_v1_journal_proto_rawDesc = "" +
 	"\n" +
-	"\x17quorus/v1/journal.proto\x12\tquorus.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16quorus/v1/common.proto\"\xca\x03\n" +
+	"\x17quorus/v1/journal.proto\x12\tquorus.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16quorus/v1/common.proto\"\xd0\x04\n" +
 	"\fJournalEntry\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.quorus.v1.JournalKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -311,15 +610,41 @@ const file_quorus_v1_journal_proto_rawDesc = "" +
 	"\x06signal\x18\v \x01(\tR\x06signal\x12\x16\n" +
 	"\x06sender\x18\f \x01(\tR\x06sender\x12 \n" +
 	"\fchild_run_id\x18\r \x01(\tR\n" +
-	"childRunId\"Z\n" +
+	"childRunId\x12\x14\n" +
+	"\x05begin\x18\x0e \x01(\rR\x05begin\x12\x14\n" +
+	"\x05child\x18\x0f \x01(\tR\x05child\x12\x1b\n" +
+	"\tsignal_id\x18\x10 \x01(\tR\bsignalId\x12\x1e\n" +
+	"\n" +
+	"repairable\x18\x11 \x01(\bR\n" +
+	"repairable\x12\x1b\n" +
+	"\ttidies_up\x18\x12 \x01(\bR\btidiesUp\"\xab\x01\n" +
+	"\vJournalWait\x12-\n" +
+	"\x05entry\x18\x01 \x01(\v2\x17.quorus.v1.JournalEntryR\x05entry\x12\x17\n" +
+	"\x06for_ms\x18\x02 \x01(\x04H\x00R\x05forMs\x122\n" +
+	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x05until\x12\x18\n" +
+	"\asignals\x18\x04 \x03(\tR\asignalsB\x06\n" +
+	"\x04time\"X\n" +
+	"\fJournalWaits\x12,\n" +
+	"\x05waits\x18\x01 \x03(\v2\x16.quorus.v1.JournalWaitR\x05waits\x12\x1a\n" +
+	"\bchildren\x18\x02 \x03(\rR\bchildren\"p\n" +
+	"\rJournalAnswer\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\rR\x06offset\x121\n" +
+	"\aentries\x18\x03 \x03(\v2\x17.quorus.v1.JournalEntryR\aentries\"\x87\x01\n" +
 	"\rJournalAppend\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x121\n" +
-	"\aentries\x18\x02 \x03(\v2\x17.quorus.v1.JournalEntryR\aentries*s\n" +
+	"\aentries\x18\x02 \x03(\v2\x17.quorus.v1.JournalEntryR\aentries\x12+\n" +
+	"\x04poll\x18\x03 \x01(\v2\x17.quorus.v1.JournalWaitsR\x04poll*\xeb\x01\n" +
 	"\vJournalKind\x12\x1c\n" +
 	"\x18JOURNAL_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11JOURNAL_KIND_STEP\x10\x01\x12\x15\n" +
 	"\x11JOURNAL_KIND_WAIT\x10\x02\x12\x18\n" +
-	"\x14JOURNAL_KIND_PUBLISH\x10\x03b\x06proto3"
+	"\x14JOURNAL_KIND_PUBLISH\x10\x03\x12\x16\n" +
+	"\x12JOURNAL_KIND_BEGIN\x10\x04\x12\x17\n" +
+	"\x13JOURNAL_KIND_CANCEL\x10\x05\x12\x16\n" +
+	"\x12JOURNAL_KIND_PATCH\x10\x06\x12\x16\n" +
+	"\x12JOURNAL_KIND_RETRY\x10\a\x12\x15\n" +
+	"\x11JOURNAL_KIND_STOP\x10\bb\x06proto3"
 
 var (
 	file_quorus_v1_journal_proto_rawDescOnce sync.Once
@@ -334,27 +659,35 @@ func file_quorus_v1_journal_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_journal_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quorus_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_quorus_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_quorus_v1_journal_proto_goTypes = []any{
 	(JournalKind)(0),              // 0: quorus.v1.JournalKind
 	(*JournalEntry)(nil),          // 1: quorus.v1.JournalEntry
-	(*JournalAppend)(nil),         // 2: quorus.v1.JournalAppend
-	(*Payload)(nil),               // 3: quorus.v1.Payload
-	(*Failure)(nil),               // 4: quorus.v1.Failure
-	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
+	(*JournalWait)(nil),           // 2: quorus.v1.JournalWait
+	(*JournalWaits)(nil),          // 3: quorus.v1.JournalWaits
+	(*JournalAnswer)(nil),         // 4: quorus.v1.JournalAnswer
+	(*JournalAppend)(nil),         // 5: quorus.v1.JournalAppend
+	(*Payload)(nil),               // 6: quorus.v1.Payload
+	(*Failure)(nil),               // 7: quorus.v1.Failure
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
 }
 var file_quorus_v1_journal_proto_depIdxs = []int32{
-	0, // 0: quorus.v1.JournalEntry.kind:type_name -> quorus.v1.JournalKind
-	3, // 1: quorus.v1.JournalEntry.value:type_name -> quorus.v1.Payload
-	4, // 2: quorus.v1.JournalEntry.failure:type_name -> quorus.v1.Failure
-	5, // 3: quorus.v1.JournalEntry.started_at:type_name -> google.protobuf.Timestamp
-	5, // 4: quorus.v1.JournalEntry.ended_at:type_name -> google.protobuf.Timestamp
-	1, // 5: quorus.v1.JournalAppend.entries:type_name -> quorus.v1.JournalEntry
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	0,  // 0: quorus.v1.JournalEntry.kind:type_name -> quorus.v1.JournalKind
+	6,  // 1: quorus.v1.JournalEntry.value:type_name -> quorus.v1.Payload
+	7,  // 2: quorus.v1.JournalEntry.failure:type_name -> quorus.v1.Failure
+	8,  // 3: quorus.v1.JournalEntry.started_at:type_name -> google.protobuf.Timestamp
+	8,  // 4: quorus.v1.JournalEntry.ended_at:type_name -> google.protobuf.Timestamp
+	1,  // 5: quorus.v1.JournalWait.entry:type_name -> quorus.v1.JournalEntry
+	8,  // 6: quorus.v1.JournalWait.until:type_name -> google.protobuf.Timestamp
+	2,  // 7: quorus.v1.JournalWaits.waits:type_name -> quorus.v1.JournalWait
+	1,  // 8: quorus.v1.JournalAnswer.entries:type_name -> quorus.v1.JournalEntry
+	1,  // 9: quorus.v1.JournalAppend.entries:type_name -> quorus.v1.JournalEntry
+	3,  // 10: quorus.v1.JournalAppend.poll:type_name -> quorus.v1.JournalWaits
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_journal_proto_init() }
@@ -363,13 +696,17 @@ func file_quorus_v1_journal_proto_init() {
 		return
 	}
 	file_quorus_v1_common_proto_init()
+	file_quorus_v1_journal_proto_msgTypes[1].OneofWrappers = []any{
+		(*JournalWait_ForMs)(nil),
+		(*JournalWait_Until)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_journal_proto_rawDesc), len(file_quorus_v1_journal_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   2,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

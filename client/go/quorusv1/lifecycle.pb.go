@@ -1010,7 +1010,9 @@ type RetryRunRequest struct {
 	// See the service.
 	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Lets the run use so much more than the budget of its workflow. Must not be negative.
-	RaiseBudget   float64 `protobuf:"fixed64,6,opt,name=raise_budget,json=raiseBudget,proto3" json:"raise_budget,omitempty"`
+	RaiseBudget float64 `protobuf:"fixed64,6,opt,name=raise_budget,json=raiseBudget,proto3" json:"raise_budget,omitempty"`
+	// Durable functions go on from their journals, with the same idempotency keys. Refused if the work of one was undone. Since format 6.
+	KeepJournal   bool `protobuf:"varint,7,opt,name=keep_journal,json=keepJournal,proto3" json:"keep_journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1085,6 +1087,13 @@ func (x *RetryRunRequest) GetRaiseBudget() float64 {
 		return x.RaiseBudget
 	}
 	return 0
+}
+
+func (x *RetryRunRequest) GetKeepJournal() bool {
+	if x != nil {
+		return x.KeepJournal
+	}
+	return false
 }
 
 // RetryRunResponse is the answer of LifecycleService.RetryRun.
@@ -2514,7 +2523,7 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"request_id\x18\x05 \x01(\tR\trequestId\x12!\n" +
 	"\fraise_budget\x18\x06 \x01(\x01R\vraiseBudget\"5\n" +
 	"\x11ResumeRunResponse\x12 \n" +
-	"\x03run\x18\x01 \x01(\v2\x0e.quorus.v1.RunR\x03run\"\xd4\x01\n" +
+	"\x03run\x18\x01 \x01(\v2\x0e.quorus.v1.RunR\x03run\"\xf7\x01\n" +
 	"\x0fRetryRunRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x15\n" +
 	"\x06run_id\x18\x02 \x01(\tR\x05runId\x12\x16\n" +
@@ -2522,7 +2531,8 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"\tprincipal\x18\x04 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x05 \x01(\tR\trequestId\x12!\n" +
-	"\fraise_budget\x18\x06 \x01(\x01R\vraiseBudget\"4\n" +
+	"\fraise_budget\x18\x06 \x01(\x01R\vraiseBudget\x12!\n" +
+	"\fkeep_journal\x18\a \x01(\bR\vkeepJournal\"4\n" +
 	"\x10RetryRunResponse\x12 \n" +
 	"\x03run\x18\x01 \x01(\v2\x0e.quorus.v1.RunR\x03run\"\xc7\x01\n" +
 	"\x11RestartRunRequest\x12\x1c\n" +

@@ -89,7 +89,7 @@ const (
 	NotifierEvent_NOTIFIER_EVENT_LATE NotifierEvent = 2
 	// A schedule did not start a run that was due. Over when it starts the next one.
 	NotifierEvent_NOTIFIER_EVENT_MISSING NotifierEvent = 3
-	// A run needs attention: it does not continue by itself. Over when it continues or ends.
+	// A run needs attention, or one of its functions is blocked: it does not continue by itself. Over when it continues or ends.
 	NotifierEvent_NOTIFIER_EVENT_NEEDS_ATTENTION NotifierEvent = 4
 	// A step waits for an approval. Over when the step ends.
 	NotifierEvent_NOTIFIER_EVENT_APPROVAL_WAITS NotifierEvent = 5

@@ -673,6 +673,8 @@ type TaskOutcome struct {
 	//	*TaskOutcome_Cancelled
 	//	*TaskOutcome_Released
 	//	*TaskOutcome_Suspended
+	//	*TaskOutcome_Blocked
+	//	*TaskOutcome_Continued
 	Result isTaskOutcome_Result `protobuf_oneof:"result"`
 	// What the attempt has used in all, as in TaskProgress.
 	Usage         map[string]float64 `protobuf:"bytes,6,rep,name=usage,proto3" json:"usage,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
@@ -769,6 +771,24 @@ func (x *TaskOutcome) GetSuspended() *TaskSuspended {
 	return nil
 }
 
+func (x *TaskOutcome) GetBlocked() *Failure {
+	if x != nil {
+		if x, ok := x.Result.(*TaskOutcome_Blocked); ok {
+			return x.Blocked
+		}
+	}
+	return nil
+}
+
+func (x *TaskOutcome) GetContinued() *TaskContinued {
+	if x != nil {
+		if x, ok := x.Result.(*TaskOutcome_Continued); ok {
+			return x.Continued
+		}
+	}
+	return nil
+}
+
 func (x *TaskOutcome) GetUsage() map[string]float64 {
 	if x != nil {
 		return x.Usage
@@ -806,6 +826,16 @@ type TaskOutcome_Suspended struct {
 	Suspended *TaskSuspended `protobuf:"bytes,7,opt,name=suspended,proto3,oneof"`
 }
 
+type TaskOutcome_Blocked struct {
+	// The code of the function has a mistake, or does not fit its journal. The task is tried again until other code is there. Only if `Task.format` is at least 6.
+	Blocked *Failure `protobuf:"bytes,8,opt,name=blocked,proto3,oneof"`
+}
+
+type TaskOutcome_Continued struct {
+	// The function begins its next round, with an empty journal and a new idempotency key. Only if `Task.format` is at least 6.
+	Continued *TaskContinued `protobuf:"bytes,9,opt,name=continued,proto3,oneof"`
+}
+
 func (*TaskOutcome_Succeeded) isTaskOutcome_Result() {}
 
 func (*TaskOutcome_Failed) isTaskOutcome_Result() {}
@@ -815,6 +845,10 @@ func (*TaskOutcome_Cancelled) isTaskOutcome_Result() {}
 func (*TaskOutcome_Released) isTaskOutcome_Result() {}
 
 func (*TaskOutcome_Suspended) isTaskOutcome_Result() {}
+
+func (*TaskOutcome_Blocked) isTaskOutcome_Result() {}
+
+func (*TaskOutcome_Continued) isTaskOutcome_Result() {}
 
 // TaskCancelled is the outcome of an attempt that was told to stop.
 type TaskCancelled struct {
@@ -928,7 +962,9 @@ type TaskSuspended struct {
 	// The workflow of a child run to start and to wait for. It must be among the `children` of the task.
 	Child string `protobuf:"bytes,6,opt,name=child,proto3" json:"child,omitempty"`
 	// The input of that run.
-	ChildInput    *Payload `protobuf:"bytes,7,opt,name=child_input,json=childInput,proto3" json:"child_input,omitempty"`
+	ChildInput *Payload `protobuf:"bytes,7,opt,name=child_input,json=childInput,proto3" json:"child_input,omitempty"`
+	// In place of all other fields but `journal_length`: several waits. The task gets a new attempt when the first has ended. Only if `Task.format` is at least 6.
+	Waits         *JournalWaits `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1023,6 +1059,13 @@ func (x *TaskSuspended) GetChildInput() *Payload {
 	return nil
 }
 
+func (x *TaskSuspended) GetWaits() *JournalWaits {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
 type isTaskSuspended_Time interface {
 	isTaskSuspended_Time()
 }
@@ -1041,6 +1084,70 @@ func (*TaskSuspended_ForMs) isTaskSuspended_Time() {}
 
 func (*TaskSuspended_Until) isTaskSuspended_Time() {}
 
+// TaskContinued is the outcome of an attempt whose function begins again.
+type TaskContinued struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The input of the next round.
+	Input *Payload `protobuf:"bytes,1,opt,name=input,proto3" json:"input,omitempty"`
+	// As in the entries of a journal. The round may have none.
+	Repairable bool `protobuf:"varint,2,opt,name=repairable,proto3" json:"repairable,omitempty"`
+	// As in the entries of a journal.
+	TidiesUp      bool `protobuf:"varint,3,opt,name=tidies_up,json=tidiesUp,proto3" json:"tidies_up,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskContinued) Reset() {
+	*x = TaskContinued{}
+	mi := &file_quorus_v1_worker_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskContinued) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskContinued) ProtoMessage() {}
+
+func (x *TaskContinued) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_worker_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskContinued.ProtoReflect.Descriptor instead.
+func (*TaskContinued) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *TaskContinued) GetInput() *Payload {
+	if x != nil {
+		return x.Input
+	}
+	return nil
+}
+
+func (x *TaskContinued) GetRepairable() bool {
+	if x != nil {
+		return x.Repairable
+	}
+	return false
+}
+
+func (x *TaskContinued) GetTidiesUp() bool {
+	if x != nil {
+		return x.TidiesUp
+	}
+	return false
+}
+
 // SetCapacity changes how many tasks a worker wants at a time.
 type SetCapacity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1052,7 +1159,7 @@ type SetCapacity struct {
 
 func (x *SetCapacity) Reset() {
 	*x = SetCapacity{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[11]
+	mi := &file_quorus_v1_worker_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1171,7 @@ func (x *SetCapacity) String() string {
 func (*SetCapacity) ProtoMessage() {}
 
 func (x *SetCapacity) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[11]
+	mi := &file_quorus_v1_worker_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1184,7 @@ func (x *SetCapacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCapacity.ProtoReflect.Descriptor instead.
 func (*SetCapacity) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{11}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetCapacity) GetCapacity() uint32 {
@@ -1105,6 +1212,7 @@ type WorkResponse struct {
 	//	*WorkResponse_Batch
 	//	*WorkResponse_BetterNode
 	//	*WorkResponse_Alive
+	//	*WorkResponse_Journal
 	Message       isWorkResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1112,7 +1220,7 @@ type WorkResponse struct {
 
 func (x *WorkResponse) Reset() {
 	*x = WorkResponse{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[12]
+	mi := &file_quorus_v1_worker_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1124,7 +1232,7 @@ func (x *WorkResponse) String() string {
 func (*WorkResponse) ProtoMessage() {}
 
 func (x *WorkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[12]
+	mi := &file_quorus_v1_worker_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1137,7 +1245,7 @@ func (x *WorkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkResponse.ProtoReflect.Descriptor instead.
 func (*WorkResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{12}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WorkResponse) GetMessage() isWorkResponse_Message {
@@ -1246,6 +1354,15 @@ func (x *WorkResponse) GetAlive() *NodeAlive {
 	return nil
 }
 
+func (x *WorkResponse) GetJournal() *JournalAnswer {
+	if x != nil {
+		if x, ok := x.Message.(*WorkResponse_Journal); ok {
+			return x.Journal
+		}
+	}
+	return nil
+}
+
 type isWorkResponse_Message interface {
 	isWorkResponse_Message()
 }
@@ -1305,6 +1422,11 @@ type WorkResponse_Alive struct {
 	Alive *NodeAlive `protobuf:"bytes,11,opt,name=alive,proto3,oneof"`
 }
 
+type WorkResponse_Journal struct {
+	// Waits that a `poll` has named are over.
+	Journal *JournalAnswer `protobuf:"bytes,12,opt,name=journal,proto3,oneof"`
+}
+
 func (*WorkResponse_Registered) isWorkResponse_Message() {}
 
 func (*WorkResponse_Task) isWorkResponse_Message() {}
@@ -1327,6 +1449,8 @@ func (*WorkResponse_BetterNode) isWorkResponse_Message() {}
 
 func (*WorkResponse_Alive) isWorkResponse_Message() {}
 
+func (*WorkResponse_Journal) isWorkResponse_Message() {}
+
 // WorkResponseBatch has the same effect as its messages, received one after the other. It is shorter than 65,536 bytes.
 type WorkResponseBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1338,7 +1462,7 @@ type WorkResponseBatch struct {
 
 func (x *WorkResponseBatch) Reset() {
 	*x = WorkResponseBatch{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[13]
+	mi := &file_quorus_v1_worker_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1474,7 @@ func (x *WorkResponseBatch) String() string {
 func (*WorkResponseBatch) ProtoMessage() {}
 
 func (x *WorkResponseBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[13]
+	mi := &file_quorus_v1_worker_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1487,7 @@ func (x *WorkResponseBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkResponseBatch.ProtoReflect.Descriptor instead.
 func (*WorkResponseBatch) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{13}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WorkResponseBatch) GetResponses() []*WorkResponse {
@@ -1393,7 +1517,7 @@ type WorkerRegistered struct {
 
 func (x *WorkerRegistered) Reset() {
 	*x = WorkerRegistered{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[14]
+	mi := &file_quorus_v1_worker_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1529,7 @@ func (x *WorkerRegistered) String() string {
 func (*WorkerRegistered) ProtoMessage() {}
 
 func (x *WorkerRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[14]
+	mi := &file_quorus_v1_worker_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1542,7 @@ func (x *WorkerRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRegistered.ProtoReflect.Descriptor instead.
 func (*WorkerRegistered) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{14}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WorkerRegistered) GetNode() string {
@@ -1465,7 +1589,7 @@ type NodeAlive struct {
 
 func (x *NodeAlive) Reset() {
 	*x = NodeAlive{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[15]
+	mi := &file_quorus_v1_worker_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1477,7 +1601,7 @@ func (x *NodeAlive) String() string {
 func (*NodeAlive) ProtoMessage() {}
 
 func (x *NodeAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[15]
+	mi := &file_quorus_v1_worker_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1490,7 +1614,7 @@ func (x *NodeAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAlive.ProtoReflect.Descriptor instead.
 func (*NodeAlive) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{15}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{16}
 }
 
 // Task is an attempt of a step for a worker to execute.
@@ -1500,7 +1624,7 @@ type Task struct {
 	Lease []byte `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Rises with every lease of the step. A sink that remembers the highest one per idempotency key and refuses lower ones gets exactly-once effects.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// The same for every attempt of this step.
+	// The same for every attempt of this step. Each round of a function has its own.
 	IdempotencyKey string `protobuf:"bytes,3,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	// The run.
 	Namespace string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -1558,13 +1682,21 @@ type Task struct {
 	FailsOnCrash bool `protobuf:"varint,35,opt,name=fails_on_crash,json=failsOnCrash,proto3" json:"fails_on_crash,omitempty"`
 	// The time that the attempt should get to stop when the worker shuts down. 0 leaves that to the worker.
 	CancelGraceMs uint64 `protobuf:"varint,40,opt,name=cancel_grace_ms,json=cancelGraceMs,proto3" json:"cancel_grace_ms,omitempty"`
+	// The active format of the cluster's data. 0 before format 6.
+	Format uint32 `protobuf:"varint,41,opt,name=format,proto3" json:"format,omitempty"`
+	// The workflows that the function may start as child runs.
+	Children []string `protobuf:"bytes,42,rep,name=children,proto3" json:"children,omitempty"`
+	// Of a compensation: the idempotency key of the step that it undoes.
+	UndoneKey string `protobuf:"bytes,43,opt,name=undone_key,json=undoneKey,proto3" json:"undone_key,omitempty"`
+	// How often the function has continued with a new input.
+	Round         uint64 `protobuf:"varint,44,opt,name=round,proto3" json:"round,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[16]
+	mi := &file_quorus_v1_worker_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1708,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[16]
+	mi := &file_quorus_v1_worker_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1721,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{16}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Task) GetLease() []byte {
@@ -1802,6 +1934,34 @@ func (x *Task) GetCancelGraceMs() uint64 {
 	return 0
 }
 
+func (x *Task) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
+}
+
+func (x *Task) GetChildren() []string {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *Task) GetUndoneKey() string {
+	if x != nil {
+		return x.UndoneKey
+	}
+	return ""
+}
+
+func (x *Task) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
 // SecretPlace says where a secret is.
 type SecretPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1823,7 +1983,7 @@ type SecretPlace struct {
 
 func (x *SecretPlace) Reset() {
 	*x = SecretPlace{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[17]
+	mi := &file_quorus_v1_worker_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1995,7 @@ func (x *SecretPlace) String() string {
 func (*SecretPlace) ProtoMessage() {}
 
 func (x *SecretPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[17]
+	mi := &file_quorus_v1_worker_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +2008,7 @@ func (x *SecretPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretPlace.ProtoReflect.Descriptor instead.
 func (*SecretPlace) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{17}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SecretPlace) GetName() string {
@@ -1939,7 +2099,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[18]
+	mi := &file_quorus_v1_worker_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2111,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[18]
+	mi := &file_quorus_v1_worker_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2124,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HeartbeatAck) GetId() uint64 {
@@ -2005,7 +2165,7 @@ type OutcomeAck struct {
 
 func (x *OutcomeAck) Reset() {
 	*x = OutcomeAck{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[19]
+	mi := &file_quorus_v1_worker_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2177,7 @@ func (x *OutcomeAck) String() string {
 func (*OutcomeAck) ProtoMessage() {}
 
 func (x *OutcomeAck) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[19]
+	mi := &file_quorus_v1_worker_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2190,7 @@ func (x *OutcomeAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeAck.ProtoReflect.Descriptor instead.
 func (*OutcomeAck) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *OutcomeAck) GetLease() []byte {
@@ -2078,7 +2238,7 @@ type CheckpointRefused struct {
 
 func (x *CheckpointRefused) Reset() {
 	*x = CheckpointRefused{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[20]
+	mi := &file_quorus_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2250,7 @@ func (x *CheckpointRefused) String() string {
 func (*CheckpointRefused) ProtoMessage() {}
 
 func (x *CheckpointRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[20]
+	mi := &file_quorus_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2263,7 @@ func (x *CheckpointRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRefused.ProtoReflect.Descriptor instead.
 func (*CheckpointRefused) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CheckpointRefused) GetLease() []byte {
@@ -2147,7 +2307,7 @@ type TaskPart struct {
 
 func (x *TaskPart) Reset() {
 	*x = TaskPart{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[21]
+	mi := &file_quorus_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2159,7 +2319,7 @@ func (x *TaskPart) String() string {
 func (*TaskPart) ProtoMessage() {}
 
 func (x *TaskPart) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[21]
+	mi := &file_quorus_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2172,7 +2332,7 @@ func (x *TaskPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskPart.ProtoReflect.Descriptor instead.
 func (*TaskPart) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TaskPart) GetData() []byte {
@@ -2205,7 +2365,7 @@ type CancelTask struct {
 
 func (x *CancelTask) Reset() {
 	*x = CancelTask{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[22]
+	mi := &file_quorus_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2217,7 +2377,7 @@ func (x *CancelTask) String() string {
 func (*CancelTask) ProtoMessage() {}
 
 func (x *CancelTask) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[22]
+	mi := &file_quorus_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2230,7 +2390,7 @@ func (x *CancelTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTask.ProtoReflect.Descriptor instead.
 func (*CancelTask) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CancelTask) GetLease() []byte {
@@ -2263,7 +2423,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[23]
+	mi := &file_quorus_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2435,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[23]
+	mi := &file_quorus_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2448,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 // BetterNode names the node from which the worker's tasks come, while the node of the stream leads no shard and only passes them on. The worker may open its next stream
@@ -2303,7 +2463,7 @@ type BetterNode struct {
 
 func (x *BetterNode) Reset() {
 	*x = BetterNode{}
-	mi := &file_quorus_v1_worker_proto_msgTypes[24]
+	mi := &file_quorus_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2475,7 @@ func (x *BetterNode) String() string {
 func (*BetterNode) ProtoMessage() {}
 
 func (x *BetterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_worker_proto_msgTypes[24]
+	mi := &file_quorus_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2488,7 @@ func (x *BetterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BetterNode.ProtoReflect.Descriptor instead.
 func (*BetterNode) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_quorus_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BetterNode) GetAddress() string {
@@ -2398,14 +2558,16 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\atime_ms\x18\x01 \x01(\x03R\x06timeMs\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\rR\x06number\"\xad\x03\n" +
+	"\x06number\x18\x04 \x01(\rR\x06number\"\x97\x04\n" +
 	"\vTaskOutcome\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x122\n" +
 	"\tsucceeded\x18\x02 \x01(\v2\x12.quorus.v1.PayloadH\x00R\tsucceeded\x12,\n" +
 	"\x06failed\x18\x03 \x01(\v2\x12.quorus.v1.FailureH\x00R\x06failed\x128\n" +
 	"\tcancelled\x18\x04 \x01(\v2\x18.quorus.v1.TaskCancelledH\x00R\tcancelled\x125\n" +
 	"\breleased\x18\x05 \x01(\v2\x17.quorus.v1.TaskReleasedH\x00R\breleased\x128\n" +
-	"\tsuspended\x18\a \x01(\v2\x18.quorus.v1.TaskSuspendedH\x00R\tsuspended\x127\n" +
+	"\tsuspended\x18\a \x01(\v2\x18.quorus.v1.TaskSuspendedH\x00R\tsuspended\x12.\n" +
+	"\ablocked\x18\b \x01(\v2\x12.quorus.v1.FailureH\x00R\ablocked\x128\n" +
+	"\tcontinued\x18\t \x01(\v2\x18.quorus.v1.TaskContinuedH\x00R\tcontinued\x127\n" +
 	"\x05usage\x18\x06 \x03(\v2!.quorus.v1.TaskOutcome.UsageEntryR\x05usage\x1a8\n" +
 	"\n" +
 	"UsageEntry\x12\x10\n" +
@@ -2417,7 +2579,7 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\fTaskReleased\x122\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x12.quorus.v1.PayloadR\n" +
-	"checkpoint\"\x9f\x02\n" +
+	"checkpoint\"\xce\x02\n" +
 	"\rTaskSuspended\x12%\n" +
 	"\x0ejournal_length\x18\x01 \x01(\rR\rjournalLength\x12-\n" +
 	"\x05entry\x18\x02 \x01(\v2\x17.quorus.v1.JournalEntryR\x05entry\x12\x17\n" +
@@ -2426,10 +2588,17 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\asignals\x18\x05 \x03(\tR\asignals\x12\x14\n" +
 	"\x05child\x18\x06 \x01(\tR\x05child\x123\n" +
 	"\vchild_input\x18\a \x01(\v2\x12.quorus.v1.PayloadR\n" +
-	"childInputB\x06\n" +
-	"\x04time\")\n" +
+	"childInput\x12-\n" +
+	"\x05waits\x18\b \x01(\v2\x17.quorus.v1.JournalWaitsR\x05waitsB\x06\n" +
+	"\x04time\"v\n" +
+	"\rTaskContinued\x12(\n" +
+	"\x05input\x18\x01 \x01(\v2\x12.quorus.v1.PayloadR\x05input\x12\x1e\n" +
+	"\n" +
+	"repairable\x18\x02 \x01(\bR\n" +
+	"repairable\x12\x1b\n" +
+	"\ttidies_up\x18\x03 \x01(\bR\btidiesUp\")\n" +
 	"\vSetCapacity\x12\x1a\n" +
-	"\bcapacity\x18\x01 \x01(\rR\bcapacity\"\xf5\x04\n" +
+	"\bcapacity\x18\x01 \x01(\rR\bcapacity\"\xab\x05\n" +
 	"\fWorkResponse\x12=\n" +
 	"\n" +
 	"registered\x18\x01 \x01(\v2\x1b.quorus.v1.WorkerRegisteredH\x00R\n" +
@@ -2446,7 +2615,8 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\vbetter_node\x18\n" +
 	" \x01(\v2\x15.quorus.v1.BetterNodeH\x00R\n" +
 	"betterNode\x12,\n" +
-	"\x05alive\x18\v \x01(\v2\x14.quorus.v1.NodeAliveH\x00R\x05aliveB\t\n" +
+	"\x05alive\x18\v \x01(\v2\x14.quorus.v1.NodeAliveH\x00R\x05alive\x124\n" +
+	"\ajournal\x18\f \x01(\v2\x18.quorus.v1.JournalAnswerH\x00R\ajournalB\t\n" +
 	"\amessage\"J\n" +
 	"\x11WorkResponseBatch\x125\n" +
 	"\tresponses\x18\x01 \x03(\v2\x17.quorus.v1.WorkResponseR\tresponses\"\xbb\x01\n" +
@@ -2456,7 +2626,7 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\x15heartbeat_interval_ms\x18\x03 \x01(\x04R\x13heartbeatIntervalMs\x12\x18\n" +
 	"\abatches\x18\x04 \x01(\bR\abatches\x12*\n" +
 	"\x11alive_interval_ms\x18\x05 \x01(\x04R\x0faliveIntervalMs\"\v\n" +
-	"\tNodeAlive\"\xd5\b\n" +
+	"\tNodeAlive\"\xbe\t\n" +
 	"\x04Task\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12'\n" +
@@ -2493,7 +2663,12 @@ const file_quorus_v1_worker_proto_rawDesc = "" +
 	"\x10has_compensation\x18\x1b \x01(\bR\x0fhasCompensation\x12+\n" +
 	"\x04undo\x18\x1c \x03(\v2\x17.quorus.v1.JournalEntryR\x04undo\x12$\n" +
 	"\x0efails_on_crash\x18# \x01(\bR\ffailsOnCrash\x12&\n" +
-	"\x0fcancel_grace_ms\x18( \x01(\x04R\rcancelGraceMs\x1a9\n" +
+	"\x0fcancel_grace_ms\x18( \x01(\x04R\rcancelGraceMs\x12\x16\n" +
+	"\x06format\x18) \x01(\rR\x06format\x12\x1a\n" +
+	"\bchildren\x18* \x03(\tR\bchildren\x12\x1d\n" +
+	"\n" +
+	"undone_key\x18+ \x01(\tR\tundoneKey\x12\x14\n" +
+	"\x05round\x18, \x01(\x04R\x05round\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x01\n" +
@@ -2546,7 +2721,7 @@ func file_quorus_v1_worker_proto_rawDescGZIP() []byte {
 	return file_quorus_v1_worker_proto_rawDescData
 }
 
-var file_quorus_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_quorus_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_quorus_v1_worker_proto_goTypes = []any{
 	(*WorkRequest)(nil),           // 0: quorus.v1.WorkRequest
 	(*WorkRequestBatch)(nil),      // 1: quorus.v1.WorkRequestBatch
@@ -2559,81 +2734,89 @@ var file_quorus_v1_worker_proto_goTypes = []any{
 	(*TaskCancelled)(nil),         // 8: quorus.v1.TaskCancelled
 	(*TaskReleased)(nil),          // 9: quorus.v1.TaskReleased
 	(*TaskSuspended)(nil),         // 10: quorus.v1.TaskSuspended
-	(*SetCapacity)(nil),           // 11: quorus.v1.SetCapacity
-	(*WorkResponse)(nil),          // 12: quorus.v1.WorkResponse
-	(*WorkResponseBatch)(nil),     // 13: quorus.v1.WorkResponseBatch
-	(*WorkerRegistered)(nil),      // 14: quorus.v1.WorkerRegistered
-	(*NodeAlive)(nil),             // 15: quorus.v1.NodeAlive
-	(*Task)(nil),                  // 16: quorus.v1.Task
-	(*SecretPlace)(nil),           // 17: quorus.v1.SecretPlace
-	(*HeartbeatAck)(nil),          // 18: quorus.v1.HeartbeatAck
-	(*OutcomeAck)(nil),            // 19: quorus.v1.OutcomeAck
-	(*CheckpointRefused)(nil),     // 20: quorus.v1.CheckpointRefused
-	(*TaskPart)(nil),              // 21: quorus.v1.TaskPart
-	(*CancelTask)(nil),            // 22: quorus.v1.CancelTask
-	(*Drain)(nil),                 // 23: quorus.v1.Drain
-	(*BetterNode)(nil),            // 24: quorus.v1.BetterNode
-	nil,                           // 25: quorus.v1.RegisterWorker.LabelsEntry
-	nil,                           // 26: quorus.v1.TaskProgress.UsageEntry
-	nil,                           // 27: quorus.v1.TaskOutcome.UsageEntry
-	nil,                           // 28: quorus.v1.Task.LabelsEntry
-	(*Payload)(nil),               // 29: quorus.v1.Payload
-	(*JournalAppend)(nil),         // 30: quorus.v1.JournalAppend
-	(*Failure)(nil),               // 31: quorus.v1.Failure
-	(*JournalEntry)(nil),          // 32: quorus.v1.JournalEntry
-	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
-	(*Principal)(nil),             // 34: quorus.v1.Principal
+	(*TaskContinued)(nil),         // 11: quorus.v1.TaskContinued
+	(*SetCapacity)(nil),           // 12: quorus.v1.SetCapacity
+	(*WorkResponse)(nil),          // 13: quorus.v1.WorkResponse
+	(*WorkResponseBatch)(nil),     // 14: quorus.v1.WorkResponseBatch
+	(*WorkerRegistered)(nil),      // 15: quorus.v1.WorkerRegistered
+	(*NodeAlive)(nil),             // 16: quorus.v1.NodeAlive
+	(*Task)(nil),                  // 17: quorus.v1.Task
+	(*SecretPlace)(nil),           // 18: quorus.v1.SecretPlace
+	(*HeartbeatAck)(nil),          // 19: quorus.v1.HeartbeatAck
+	(*OutcomeAck)(nil),            // 20: quorus.v1.OutcomeAck
+	(*CheckpointRefused)(nil),     // 21: quorus.v1.CheckpointRefused
+	(*TaskPart)(nil),              // 22: quorus.v1.TaskPart
+	(*CancelTask)(nil),            // 23: quorus.v1.CancelTask
+	(*Drain)(nil),                 // 24: quorus.v1.Drain
+	(*BetterNode)(nil),            // 25: quorus.v1.BetterNode
+	nil,                           // 26: quorus.v1.RegisterWorker.LabelsEntry
+	nil,                           // 27: quorus.v1.TaskProgress.UsageEntry
+	nil,                           // 28: quorus.v1.TaskOutcome.UsageEntry
+	nil,                           // 29: quorus.v1.Task.LabelsEntry
+	(*Payload)(nil),               // 30: quorus.v1.Payload
+	(*JournalAppend)(nil),         // 31: quorus.v1.JournalAppend
+	(*Failure)(nil),               // 32: quorus.v1.Failure
+	(*JournalEntry)(nil),          // 33: quorus.v1.JournalEntry
+	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
+	(*JournalWaits)(nil),          // 35: quorus.v1.JournalWaits
+	(*JournalAnswer)(nil),         // 36: quorus.v1.JournalAnswer
+	(*Principal)(nil),             // 37: quorus.v1.Principal
 }
 var file_quorus_v1_worker_proto_depIdxs = []int32{
 	2,  // 0: quorus.v1.WorkRequest.register:type_name -> quorus.v1.RegisterWorker
 	3,  // 1: quorus.v1.WorkRequest.heartbeat:type_name -> quorus.v1.Heartbeat
 	7,  // 2: quorus.v1.WorkRequest.outcome:type_name -> quorus.v1.TaskOutcome
-	11, // 3: quorus.v1.WorkRequest.capacity:type_name -> quorus.v1.SetCapacity
+	12, // 3: quorus.v1.WorkRequest.capacity:type_name -> quorus.v1.SetCapacity
 	1,  // 4: quorus.v1.WorkRequest.batch:type_name -> quorus.v1.WorkRequestBatch
 	0,  // 5: quorus.v1.WorkRequestBatch.requests:type_name -> quorus.v1.WorkRequest
-	25, // 6: quorus.v1.RegisterWorker.labels:type_name -> quorus.v1.RegisterWorker.LabelsEntry
+	26, // 6: quorus.v1.RegisterWorker.labels:type_name -> quorus.v1.RegisterWorker.LabelsEntry
 	5,  // 7: quorus.v1.Heartbeat.progress:type_name -> quorus.v1.TaskProgress
 	4,  // 8: quorus.v1.Heartbeat.stream_ends:type_name -> quorus.v1.StreamEnds
-	29, // 9: quorus.v1.TaskProgress.checkpoint:type_name -> quorus.v1.Payload
+	30, // 9: quorus.v1.TaskProgress.checkpoint:type_name -> quorus.v1.Payload
 	6,  // 10: quorus.v1.TaskProgress.logs:type_name -> quorus.v1.LogLine
-	26, // 11: quorus.v1.TaskProgress.usage:type_name -> quorus.v1.TaskProgress.UsageEntry
-	30, // 12: quorus.v1.TaskProgress.journal:type_name -> quorus.v1.JournalAppend
-	29, // 13: quorus.v1.TaskOutcome.succeeded:type_name -> quorus.v1.Payload
-	31, // 14: quorus.v1.TaskOutcome.failed:type_name -> quorus.v1.Failure
+	27, // 11: quorus.v1.TaskProgress.usage:type_name -> quorus.v1.TaskProgress.UsageEntry
+	31, // 12: quorus.v1.TaskProgress.journal:type_name -> quorus.v1.JournalAppend
+	30, // 13: quorus.v1.TaskOutcome.succeeded:type_name -> quorus.v1.Payload
+	32, // 14: quorus.v1.TaskOutcome.failed:type_name -> quorus.v1.Failure
 	8,  // 15: quorus.v1.TaskOutcome.cancelled:type_name -> quorus.v1.TaskCancelled
 	9,  // 16: quorus.v1.TaskOutcome.released:type_name -> quorus.v1.TaskReleased
 	10, // 17: quorus.v1.TaskOutcome.suspended:type_name -> quorus.v1.TaskSuspended
-	27, // 18: quorus.v1.TaskOutcome.usage:type_name -> quorus.v1.TaskOutcome.UsageEntry
-	29, // 19: quorus.v1.TaskReleased.checkpoint:type_name -> quorus.v1.Payload
-	32, // 20: quorus.v1.TaskSuspended.entry:type_name -> quorus.v1.JournalEntry
-	33, // 21: quorus.v1.TaskSuspended.until:type_name -> google.protobuf.Timestamp
-	29, // 22: quorus.v1.TaskSuspended.child_input:type_name -> quorus.v1.Payload
-	14, // 23: quorus.v1.WorkResponse.registered:type_name -> quorus.v1.WorkerRegistered
-	16, // 24: quorus.v1.WorkResponse.task:type_name -> quorus.v1.Task
-	18, // 25: quorus.v1.WorkResponse.heartbeat_ack:type_name -> quorus.v1.HeartbeatAck
-	19, // 26: quorus.v1.WorkResponse.outcome_ack:type_name -> quorus.v1.OutcomeAck
-	22, // 27: quorus.v1.WorkResponse.cancel:type_name -> quorus.v1.CancelTask
-	23, // 28: quorus.v1.WorkResponse.drain:type_name -> quorus.v1.Drain
-	20, // 29: quorus.v1.WorkResponse.checkpoint_refused:type_name -> quorus.v1.CheckpointRefused
-	21, // 30: quorus.v1.WorkResponse.task_part:type_name -> quorus.v1.TaskPart
-	13, // 31: quorus.v1.WorkResponse.batch:type_name -> quorus.v1.WorkResponseBatch
-	24, // 32: quorus.v1.WorkResponse.better_node:type_name -> quorus.v1.BetterNode
-	15, // 33: quorus.v1.WorkResponse.alive:type_name -> quorus.v1.NodeAlive
-	12, // 34: quorus.v1.WorkResponseBatch.responses:type_name -> quorus.v1.WorkResponse
-	29, // 35: quorus.v1.Task.input:type_name -> quorus.v1.Payload
-	29, // 36: quorus.v1.Task.checkpoint:type_name -> quorus.v1.Payload
-	28, // 37: quorus.v1.Task.labels:type_name -> quorus.v1.Task.LabelsEntry
-	17, // 38: quorus.v1.Task.secret_places:type_name -> quorus.v1.SecretPlace
-	34, // 39: quorus.v1.Task.starter:type_name -> quorus.v1.Principal
-	32, // 40: quorus.v1.Task.journal:type_name -> quorus.v1.JournalEntry
-	32, // 41: quorus.v1.Task.undo:type_name -> quorus.v1.JournalEntry
-	0,  // 42: quorus.v1.WorkerService.Work:input_type -> quorus.v1.WorkRequest
-	12, // 43: quorus.v1.WorkerService.Work:output_type -> quorus.v1.WorkResponse
-	43, // [43:44] is the sub-list for method output_type
-	42, // [42:43] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	32, // 18: quorus.v1.TaskOutcome.blocked:type_name -> quorus.v1.Failure
+	11, // 19: quorus.v1.TaskOutcome.continued:type_name -> quorus.v1.TaskContinued
+	28, // 20: quorus.v1.TaskOutcome.usage:type_name -> quorus.v1.TaskOutcome.UsageEntry
+	30, // 21: quorus.v1.TaskReleased.checkpoint:type_name -> quorus.v1.Payload
+	33, // 22: quorus.v1.TaskSuspended.entry:type_name -> quorus.v1.JournalEntry
+	34, // 23: quorus.v1.TaskSuspended.until:type_name -> google.protobuf.Timestamp
+	30, // 24: quorus.v1.TaskSuspended.child_input:type_name -> quorus.v1.Payload
+	35, // 25: quorus.v1.TaskSuspended.waits:type_name -> quorus.v1.JournalWaits
+	30, // 26: quorus.v1.TaskContinued.input:type_name -> quorus.v1.Payload
+	15, // 27: quorus.v1.WorkResponse.registered:type_name -> quorus.v1.WorkerRegistered
+	17, // 28: quorus.v1.WorkResponse.task:type_name -> quorus.v1.Task
+	19, // 29: quorus.v1.WorkResponse.heartbeat_ack:type_name -> quorus.v1.HeartbeatAck
+	20, // 30: quorus.v1.WorkResponse.outcome_ack:type_name -> quorus.v1.OutcomeAck
+	23, // 31: quorus.v1.WorkResponse.cancel:type_name -> quorus.v1.CancelTask
+	24, // 32: quorus.v1.WorkResponse.drain:type_name -> quorus.v1.Drain
+	21, // 33: quorus.v1.WorkResponse.checkpoint_refused:type_name -> quorus.v1.CheckpointRefused
+	22, // 34: quorus.v1.WorkResponse.task_part:type_name -> quorus.v1.TaskPart
+	14, // 35: quorus.v1.WorkResponse.batch:type_name -> quorus.v1.WorkResponseBatch
+	25, // 36: quorus.v1.WorkResponse.better_node:type_name -> quorus.v1.BetterNode
+	16, // 37: quorus.v1.WorkResponse.alive:type_name -> quorus.v1.NodeAlive
+	36, // 38: quorus.v1.WorkResponse.journal:type_name -> quorus.v1.JournalAnswer
+	13, // 39: quorus.v1.WorkResponseBatch.responses:type_name -> quorus.v1.WorkResponse
+	30, // 40: quorus.v1.Task.input:type_name -> quorus.v1.Payload
+	30, // 41: quorus.v1.Task.checkpoint:type_name -> quorus.v1.Payload
+	29, // 42: quorus.v1.Task.labels:type_name -> quorus.v1.Task.LabelsEntry
+	18, // 43: quorus.v1.Task.secret_places:type_name -> quorus.v1.SecretPlace
+	37, // 44: quorus.v1.Task.starter:type_name -> quorus.v1.Principal
+	33, // 45: quorus.v1.Task.journal:type_name -> quorus.v1.JournalEntry
+	33, // 46: quorus.v1.Task.undo:type_name -> quorus.v1.JournalEntry
+	0,  // 47: quorus.v1.WorkerService.Work:input_type -> quorus.v1.WorkRequest
+	13, // 48: quorus.v1.WorkerService.Work:output_type -> quorus.v1.WorkResponse
+	48, // [48:49] is the sub-list for method output_type
+	47, // [47:48] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_worker_proto_init() }
@@ -2656,12 +2839,14 @@ func file_quorus_v1_worker_proto_init() {
 		(*TaskOutcome_Cancelled)(nil),
 		(*TaskOutcome_Released)(nil),
 		(*TaskOutcome_Suspended)(nil),
+		(*TaskOutcome_Blocked)(nil),
+		(*TaskOutcome_Continued)(nil),
 	}
 	file_quorus_v1_worker_proto_msgTypes[10].OneofWrappers = []any{
 		(*TaskSuspended_ForMs)(nil),
 		(*TaskSuspended_Until)(nil),
 	}
-	file_quorus_v1_worker_proto_msgTypes[12].OneofWrappers = []any{
+	file_quorus_v1_worker_proto_msgTypes[13].OneofWrappers = []any{
 		(*WorkResponse_Registered)(nil),
 		(*WorkResponse_Task)(nil),
 		(*WorkResponse_HeartbeatAck)(nil),
@@ -2673,8 +2858,9 @@ func file_quorus_v1_worker_proto_init() {
 		(*WorkResponse_Batch)(nil),
 		(*WorkResponse_BetterNode)(nil),
 		(*WorkResponse_Alive)(nil),
+		(*WorkResponse_Journal)(nil),
 	}
-	file_quorus_v1_worker_proto_msgTypes[17].OneofWrappers = []any{
+	file_quorus_v1_worker_proto_msgTypes[18].OneofWrappers = []any{
 		(*SecretPlace_Env)(nil),
 		(*SecretPlace_File)(nil),
 		(*SecretPlace_Vault)(nil),
@@ -2685,7 +2871,7 @@ func file_quorus_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_worker_proto_rawDesc), len(file_quorus_v1_worker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -4759,7 +4759,11 @@ type ApplyWorkflowRequest struct {
 	// The caller.
 	Principal *Principal `protobuf:"bytes,4,opt,name=principal,proto3" json:"principal,omitempty"`
 	// The namespace of a definition that names none. Default: "default". Nodes of 0.3.0 ignore it.
-	Namespace     string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// If an earlier version has this definition, the answer is that version, and nothing changes. So older callers don't revert a deploy. Nodes before 0.5.0 ignore it.
+	ReuseVersion bool `protobuf:"varint,6,opt,name=reuse_version,json=reuseVersion,proto3" json:"reuse_version,omitempty"`
+	// A new version is only for starts that name it: the definition that was the latest becomes the latest again. Nodes before 0.5.0 ignore it.
+	KeepLatest    bool `protobuf:"varint,7,opt,name=keep_latest,json=keepLatest,proto3" json:"keep_latest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4838,6 +4842,20 @@ func (x *ApplyWorkflowRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *ApplyWorkflowRequest) GetReuseVersion() bool {
+	if x != nil {
+		return x.ReuseVersion
+	}
+	return false
+}
+
+func (x *ApplyWorkflowRequest) GetKeepLatest() bool {
+	if x != nil {
+		return x.KeepLatest
+	}
+	return false
 }
 
 type isApplyWorkflowRequest_Definition interface {
@@ -6517,13 +6535,16 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vparked_runs\x18\a \x01(\rR\n" +
 	"parkedRuns\x12$\n" +
 	"\x0eleft_out_bytes\x18\b \x01(\x04R\fleftOutBytes\x12\x16\n" +
-	"\x06reason\x18\t \x01(\tR\x06reason\"\xef\x01\n" +
+	"\x06reason\x18\t \x01(\tR\x06reason\"\xb5\x02\n" +
 	"\x14ApplyWorkflowRequest\x121\n" +
 	"\bworkflow\x18\x01 \x01(\v2\x13.quorus.v1.WorkflowH\x00R\bworkflow\x12+\n" +
 	"\x06source\x18\x02 \x01(\v2\x11.quorus.v1.SourceH\x00R\x06source\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x122\n" +
 	"\tprincipal\x18\x04 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\x12\x1c\n" +
-	"\tnamespace\x18\x05 \x01(\tR\tnamespaceB\f\n" +
+	"\tnamespace\x18\x05 \x01(\tR\tnamespace\x12#\n" +
+	"\rreuse_version\x18\x06 \x01(\bR\freuseVersion\x12\x1f\n" +
+	"\vkeep_latest\x18\a \x01(\bR\n" +
+	"keepLatestB\f\n" +
 	"\n" +
 	"definition\"\xb5\x01\n" +
 	"\x15ApplyWorkflowResponse\x126\n" +
