@@ -1,11 +1,14 @@
 """Real clusters and the programs of the libraries, as processes."""
 
 import contextlib
+import http.client
 import json
 import os
+import random
 import shlex
 import signal
 import socket
+import ssl
 import subprocess
 import threading
 import time
@@ -93,15 +96,21 @@ class Cluster:
             self.variables["QUORUS_KEY"] = checked(run(admin, {})).strip()
             roles = ["--role=owner", "--role=cluster-admin", "--all-namespaces"]
             self.variables["QUORUS_KEY"] = self.key("suite", *roles, "--endpoints", self.endpoints[1])
+        self._tls = ssl.create_default_context(cafile=folder / "trust/ca.pem") if secure else None
+        self._idle: list[http.client.HTTPConnection] = []
 
     @classmethod
     @contextlib.contextmanager
-    def start(cls, folder: Path, *, secure: bool, flags: Sequence[str]) -> Iterator["Cluster"]:
-        """`flags` are those of each node."""
+    def start(cls, folder: Path, *, secure: bool, flags: Sequence[str], restart: bool = False) -> Iterator["Cluster"]:
+        """`flags` are those of each node. With `restart`, a node that dies is started again."""
         command = [str(PROGRAMS / "quorusd"), "dev", "--nodes=3", "--port=0", "--http-port=0", "--quiet"]
+        command += ["--restart"] if restart else []
         command += ["--data", str(folder / "cluster"), *(["--secure"] if secure else []), "--", *flags]
         with Process(command, {}, folder / "quorusd") as process:
-            yield cls(folder / "cluster", process, secure)
+            cluster = cls(folder / "cluster", process, secure)
+            yield cluster
+            for connection in cluster._idle:
+                connection.close()
 
     def quorus(self, *arguments: str, stdin: str = "") -> str:
         """What the command line prints."""
@@ -110,11 +119,61 @@ class Cluster:
     def read(self, *arguments: str) -> Any:
         return json.loads(self.quorus(*arguments, "-o", "json"))
 
+    def call(self, method: str, **request: Any) -> Any:
+        """Calls the API with HTTP, which costs far less than a process. Repeats the call while nodes fail."""
+        headers = {"Content-Type": "application/json"}
+        if key := self.variables.get("QUORUS_KEY"):
+            headers["Authorization"] = f"Bearer {key}"
+
+        def answers() -> list[Any]:
+            connection = self._connection()
+            try:
+                connection.request("POST", f"/v1/{method}", json.dumps(request), headers)
+                response = connection.getresponse()
+                body = response.read()
+            except (OSError, http.client.HTTPException):
+                connection.close()
+                return []
+            self._idle.append(connection)
+            if response.status not in (200, 429, 503, 504):
+                raise RuntimeError(f"{method} was refused: {body.decode()}")
+            return [json.loads(body)] if response.status == 200 else []
+
+        return until(f"a node answers {method}", answers)[0]
+
+    def _connection(self) -> http.client.HTTPConnection:
+        with contextlib.suppress(IndexError):
+            return self._idle.pop()
+        address = random.choice(list(self.nodes.values()))["http"]
+        if self._tls:
+            return http.client.HTTPSConnection(address, timeout=PATIENCE, context=self._tls)
+        return http.client.HTTPConnection(address, timeout=PATIENCE)
+
+    def leader(self) -> int:
+        """Waits until a node leads the only shard, and returns it."""
+
+        def leaders() -> list[int]:
+            shards = self.read("cluster", "status")["shards"]
+            return [shard["leader_node"] for shard in shards if "shard" in shard and shard.get("leader_node")]
+
+        return until("the shard has a leader", leaders)[0]
+
     def key(self, owner: str, *options: str) -> str:
         return self.quorus("auth", "keys", "create", owner, *options).strip()
 
     def send(self, node: int, number: signal.Signals) -> None:
-        os.kill(self.nodes[node]["pid"], number)
+        os.kill(self._processes()[node], number)
+
+    def kill_leader(self) -> None:
+        """Kills the leader of the only shard, once all nodes run."""
+        until("all nodes run", lambda: all(self._processes().values()))
+        leader = self.leader()
+        process = self._processes()[leader]
+        self.send(leader, signal.SIGKILL)
+        until("the leader has ended", lambda: self._processes()[leader] != process)
+
+    def _processes(self) -> dict[int, int]:
+        return {node["id"]: node["pid"] for node in json.loads((self.folder / "dev.json").read_text())["nodes"]}
 
 
 class Gate:

@@ -24,11 +24,12 @@ def pytest_addoption(parser):
         metavar="NAME[=COMMAND]",
         help="a library to test; may be repeated (default: all of this repository)",
     )
-    parser.addoption("--long", action="store_true", help="default leases, a task that blocks for 60 s, and long journals")
+    parser.addoption("--long", action="store_true", help="default leases, a task that blocks for 60 s, and large functions")
 
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "long: runs only with --long")
+    config.addinivalue_line("markers", "not_rust: needs calls that the Rust program lacks")
     # Lets the fixtures stop their processes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -44,8 +45,14 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("library", chosen_libraries(metafunc.config) + missing, ids=lambda library: library.name)
 
 
-def pytest_collection_modifyitems(config, items):
-    items[:] = [item for item in items if config.getoption("long") or not item.get_closest_marker("long")]
+def applies(item):
+    if item.get_closest_marker("not_rust") and item.callspec.params["library"].name == "rust":
+        return False
+    return item.config.getoption("long") or not item.get_closest_marker("long")
+
+
+def pytest_collection_modifyitems(items):
+    items[:] = filter(applies, items)
     # An outage leaves the cluster with two nodes.
     items.sort(key=lambda item: "outage" in item.fixturenames)
 
@@ -66,6 +73,11 @@ class Suite:
         self.worker_key = cluster.key("crew", *queues)
         rule = {"api_version": "quorus/v1", "kind": "Secret", "metadata": {"name": "token"}}
         cluster.quorus("secrets", "apply", "-f", "-", stdin=json.dumps({**rule, "spec": {"namespaces": ["default"]}}))
+        child = [
+            {"id": "no", "if": "input == 0", "fail": {"type": "Zero", "message": "nothing to double"}},
+            {"id": "slow", "if": "input < 0", "signal": {"name": "end"}},
+        ]
+        cluster.quorus("apply", "-f", "-", stdin=self.definition("conformance-child", child, "${input * 2}"))
 
     def name(self, prefix):
         return f"{prefix}-{next(self.numbers)}"
@@ -82,8 +94,8 @@ class Suite:
         variables = {"QUORUS_KEY": self.worker_key, "QUORUS_SECRET_TOKEN": SECRET} | variables
         return self.spawn(library, "worker", "--queue", queue, **variables)
 
-    def definition(self, name, steps, output):
-        spec = {"steps": steps, "output": output}
+    def definition(self, name, steps, output, **further):
+        spec = {"steps": steps, "output": output, **further}
         return json.dumps({"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": spec})
 
     def apply(self, steps, output):
@@ -164,3 +176,11 @@ def suite(request, tmp_path_factory):
         yield suite
         for worker in workers:
             worker.must_live()
+
+
+@pytest.fixture(scope="module")
+def mortal(request, tmp_path_factory):
+    """A suite without workers, whose cluster starts killed nodes again."""
+    folder = tmp_path_factory.mktemp("mortal")
+    with Cluster.start(folder, secure=True, flags=["--shards=1", "--lease=6s"], restart=True) as cluster:
+        yield Suite(cluster, folder, chosen_libraries(request.config), 8)

@@ -10,16 +10,11 @@ import pytest
 from harness import Gate, until
 
 
-def leader(cluster):
-    """The node that leads the only shard."""
-    return next(shard.get("leader_node") for shard in cluster.read("cluster", "status")["shards"] if "shard" in shard)
-
-
 @pytest.fixture(scope="module", params=[signal.SIGSTOP, signal.SIGKILL], ids=["frozen", "killed"])
 def outage(request, suite):
     """One outage for all libraries. It lasts until all tests about it have ended."""
     cluster = suite.cluster
-    victim = until("the shard has a leader", lambda: leader(cluster))
+    victim = cluster.leader()
     # The gates are closed at first, so each program has to connect to the victim.
     gates = [Gate(node["grpc"]) for number, node in cluster.nodes.items() if number != victim]
     endpoints = ",".join([cluster.endpoints[victim], *(gate.endpoint for gate in gates)])

@@ -32,12 +32,6 @@ def seconds(text):
     return datetime.fromisoformat(text).timestamp()
 
 
-@pytest.fixture(scope="module", autouse=True)
-def child(suite):
-    steps = [{"id": "no", "if": "input == 0", "fail": {"type": "Zero", "message": "nothing to double"}}]
-    suite.cluster.quorus("apply", "-f", "-", stdin=suite.definition("conformance-child", steps, "${input * 2}"))
-
-
 def test_a_function_waits_for_times_signals_and_children(suite, library):
     calls = [
         {"step": "one"},
