@@ -5,7 +5,7 @@
 #   scripts/conformance.sh install             installs pytest below ~/.cache/quorus. May run repeatedly
 #   scripts/conformance.sh test [NAME]         the scenarios, or those whose names contain NAME
 #   scripts/conformance.sh pytest ARGUMENT...  the scenarios, with --long, --library and the options of pytest
-#   scripts/conformance.sh bench [--help]      steps a second with the worker of each library
+#   scripts/conformance.sh bench [--help]      steps a second with the worker of each library, or the cost of waits
 set -euo pipefail
 unset CDPATH
 suite=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/conformance" && pwd)

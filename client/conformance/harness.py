@@ -14,6 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -51,11 +52,13 @@ class Library:
 class Process:
     """A program that runs in the background. Its output goes to `NAME.out` and `NAME.err`."""
 
-    def __init__(self, command: Sequence[str], variables: Mapping[str, str], files: Path) -> None:
+    def __init__(
+        self, command: Sequence[str], variables: Mapping[str, str], files: Path, folder: Path | None = None
+    ) -> None:
         self.out, self.err = files.with_suffix(".out"), files.with_suffix(".err")
         with self.out.open("w") as out, self.err.open("w") as err:
             self.popen = subprocess.Popen(
-                command, env=environment(variables), stdin=subprocess.DEVNULL, stdout=out, stderr=err
+                command, cwd=folder, env=environment(variables), stdin=subprocess.DEVNULL, stdout=out, stderr=err
             )
 
     def __enter__(self) -> Self:
@@ -141,6 +144,19 @@ class Cluster:
 
         return until(f"a node answers {method}", answers)[0]
 
+    def pages(self, method: str, field: str, **request: Any) -> Iterator[Any]:
+        """The items of all pages of a list."""
+        page = {"next_page_token": ""}
+        while "next_page_token" in page:
+            page = self.call(method, page_size=1000, page_token=page["next_page_token"], **request)
+            yield from page.get(field, [])
+
+    def journal_times(self, run_id: str, step: str, name: str) -> list[float]:
+        """When the calls with this name were recorded, in seconds, oldest first."""
+        events = self.pages("RunService/GetRunHistory", "events", run_id=run_id, journal_of=step)
+        times = (event["time"] for event in events if event["journal"].get("name") == name)
+        return sorted(datetime.fromisoformat(text).timestamp() for text in times)
+
     def _connection(self) -> http.client.HTTPConnection:
         with contextlib.suppress(IndexError):
             return self._idle.pop()
@@ -164,12 +180,13 @@ class Cluster:
     def send(self, node: int, number: signal.Signals) -> None:
         os.kill(self._processes()[node], number)
 
-    def kill_leader(self) -> None:
+    def kill_leader(self, just_before: Callable[[], object] = lambda: None) -> None:
         """Kills the leader of the only shard, once all nodes run."""
         until("all nodes run", lambda: all(self._processes().values()))
         leader = self.leader()
         process = self._processes()[leader]
-        self.send(leader, signal.SIGKILL)
+        just_before()
+        os.kill(process, signal.SIGKILL)
         until("the leader has ended", lambda: self._processes()[leader] != process)
 
     def _processes(self) -> dict[int, int]:

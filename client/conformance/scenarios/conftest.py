@@ -24,7 +24,7 @@ def pytest_addoption(parser):
         metavar="NAME[=COMMAND]",
         help="a library to test; may be repeated (default: all of this repository)",
     )
-    parser.addoption("--long", action="store_true", help="default leases, a task that blocks for 60 s, and large functions")
+    parser.addoption("--long", action="store_true", help="default leases, a task that blocks for 60 s, large functions")
 
 
 def pytest_configure(config):
@@ -86,9 +86,10 @@ class Suite:
         """Carries out a command of a library's program."""
         return run([*library.command, *arguments], self.cluster.variables | self.encryption | variables, stdin)
 
-    def spawn(self, library, *arguments, **variables):
+    def spawn(self, library, *arguments, folder=None, **variables):
         files = self.folder / self.name(f"{library.name}-{arguments[0]}")
-        return Process([*library.command, *arguments], self.cluster.variables | self.encryption | variables, files)
+        variables = self.cluster.variables | self.encryption | variables
+        return Process([*library.command, *arguments], variables, files, folder)
 
     def worker(self, library, queue, **variables):
         variables = {"QUORUS_KEY": self.worker_key, "QUORUS_SECRET_TOKEN": SECRET} | variables
@@ -180,7 +181,8 @@ def suite(request, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def mortal(request, tmp_path_factory):
-    """A suite without workers, whose cluster starts killed nodes again."""
+    """A suite without workers, whose cluster starts killed nodes again, and has a small limit for runs."""
     folder = tmp_path_factory.mktemp("mortal")
-    with Cluster.start(folder, secure=True, flags=["--shards=1", "--lease=6s"], restart=True) as cluster:
+    flags = ["--shards=1", "--lease=6s", "--limits-run-mib=4"]
+    with Cluster.start(folder, secure=True, flags=flags, restart=True) as cluster:
         yield Suite(cluster, folder, chosen_libraries(request.config), 8)

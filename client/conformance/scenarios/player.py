@@ -3,13 +3,16 @@
 import json
 import re
 import threading
+import time
 from datetime import datetime
 from functools import cached_property
 from itertools import groupby
 
-from harness import PROGRAMS, checked, run, until
+from harness import PATIENCE, PROGRAMS, checked, run
 
 ENDED = ("succeeded", "failed", "cancelled", "terminated")
+# How long logs and lists may lag behind the end of a run.
+LAG_SECONDS = 10
 
 
 class Crew:
@@ -61,7 +64,9 @@ class Function:
         self.folder.mkdir()
         self.notes = self.folder / "notes"
         self.notes.touch()
-        self.input = {"notes": str(self.notes), "code": str(self.folder / "code")} | vector.get("input", {})
+        calls = self._with_paths(vector["calls"])
+        code = {"calls": calls} if vector.get("basic") else {"code": str(self.folder / "code")}
+        self.input = {"notes": str(self.notes)} | code | vector.get("input", {})
         self.deploy(vector["calls"])
         self.apply(vector)
 
@@ -102,7 +107,8 @@ class Function:
                 ended = run([str(PROGRAMS / "quorus"), "runs", *command.split(), self.run_id], self.cluster.variables)
                 assert ended.returncode != 0 and reason in ended.stderr, f"{command}: {ended.stdout}{ended.stderr}"
             case {"runs": command}:
-                self.cluster.quorus("runs", *command.split(), self.run_id)
+                shown = self.cluster.quorus("runs", *command.split(), self.run_id)
+                assert all(text in shown for text in action.get("shows", [])), shown
             case {"migrate": changes}:
                 self.apply(changes)
                 self.cluster.quorus("runs", "migrate", self.run_id)
@@ -132,13 +138,16 @@ class Function:
         names = dict.fromkeys(["workflow", "run_id", "request_id"], self.run_id)
         self.cluster.call("RunService/StartRun", **names, input=self.input, min_revision=self.revision)
 
-    def deploy(self, calls):
+    def _with_paths(self, calls):
         def with_paths(call):
             return call | {field: str(self.folder / call[field]) for field in ("until", "hold") if field in call}
 
+        return json.loads(json.dumps(calls), object_hook=with_paths)
+
+    def deploy(self, calls):
         # An attempt must never read half of the file.
         draft = self.folder / "draft"
-        draft.write_text(json.dumps(json.loads(json.dumps(calls), object_hook=with_paths)))
+        draft.write_text(json.dumps(self._with_paths(calls)))
         draft.replace(self.folder / "code")
 
     def signal(self, name, value):
@@ -155,25 +164,23 @@ class Function:
         assert ended.stdout, ended.stderr
         return json.loads(ended.stdout)
 
+    def has_reached(self, **least):
+        """Whether these counts are reached, or the run has succeeded. Fails if it does not go on."""
+        facts = Facts(self)
+        assert facts.status in ("running", "succeeded") and not facts.blocked_attempts, facts.story
+        return facts.status == "succeeded" or all(getattr(facts, name) >= count for name, count in least.items())
+
     def wait_for(self, expected):
         """Waits until all these facts hold. Fails early if the run has ended, or is blocked again and again."""
-        blocked_before, facts = Facts(self).blocked_attempts, None
-
-        def settled():
-            nonlocal facts
+        facts = Facts(self)
+        most_blocked, deadline = facts.blocked_attempts + 2, time.monotonic() + PATIENCE
+        while any(facts.differences(expected)):
+            if facts.status in ENDED:
+                deadline = min(deadline, time.monotonic() + LAG_SECONDS)
+            if facts.blocked_attempts > most_blocked or time.monotonic() > deadline:
+                raise AssertionError("\n".join([*facts.differences(expected), facts.story]))
+            time.sleep(0.1)
             facts = Facts(self)
-            # Log lines may come after the end.
-            has_ended = facts.status in ENDED
-            awaited = {name: value for name, value in expected.items() if not has_ended or name == "logs"}
-            return facts.blocked_attempts > blocked_before + 2 or not any(facts.differences(awaited))
-
-        try:
-            until("the facts hold", settled)
-        except TimeoutError:
-            pass
-        if differences := list(facts.differences(expected)):
-            story = f"The run is {facts.status}, after {facts.attempts}: {facts.failure} {facts.message}"
-            raise AssertionError("\n".join([*differences, story]))
 
 
 class Facts:
@@ -189,6 +196,7 @@ class Facts:
         self.failure, self.message = failure.get("type"), failure.get("message", "")
         self.usage, self.unread = self._run.get("usage", {}), self._run.get("unread_signals", 0)
         self.round, self.blocked_attempts = self._journal.get("round", 0), self._journal.get("blocked", 0)
+        self.entries = self._journal.get("entries", 0)
 
     def differences(self, expected):
         for name, value in expected.items():
@@ -196,11 +204,9 @@ class Facts:
             if not holds(name, value, found):
                 yield f"{name}: expected {str(value)[:2000]}, found {str(found)[:2000]}"
 
-    def _pages(self, method, field, **request):
-        page = {"next_page_token": ""}
-        while "next_page_token" in page:
-            page = self._call(method, page_token=page["next_page_token"], **request)
-            yield from page.get(field, [])
+    @property
+    def story(self):
+        return f"The run is {self.status}, after {self.attempts[-20:]}: {self.failure} {self.message}"
 
     @property
     def waiting(self):
@@ -229,7 +235,7 @@ class Facts:
 
     @cached_property
     def _ends(self):
-        events = self._pages("RunService/GetRunHistory", "events", run_id=self._function.run_id)
+        events = self._function.cluster.pages("RunService/GetRunHistory", "events", run_id=self._function.run_id)
         return [event for event in events if event["type"] == "attempt_ended" and event["step"] == "main"]
 
     @property
@@ -249,7 +255,7 @@ class Facts:
 
     @cached_property
     def child_runs(self):
-        listed = self._pages("RunService/ListRuns", "runs", filter=f"parent={self._function.run_id}")
+        listed = self._function.cluster.pages("RunService/ListRuns", "runs", filter=f"parent={self._function.run_id}")
         return [self._call("RunService/GetRun", run_id=one["run_id"], run_uid=one["run_uid"])["run"] for one in listed]
 
     @property

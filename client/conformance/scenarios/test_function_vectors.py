@@ -54,7 +54,10 @@ def plays(request, suite):
     return of
 
 
-@pytest.mark.not_rust
-@pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["name"])
+def case(vector):
+    return pytest.param(vector, id=vector["name"], marks=() if vector.get("basic") else pytest.mark.not_rust)
+
+
+@pytest.mark.parametrize("vector", [case(vector) for vector in VECTORS])
 def test_vector(plays, library, vector):
     plays(library.name)[vector["name"]].result()

@@ -1,4 +1,4 @@
-"""Durable functions: their journals, waits, child runs and undo. The tests with `--long` have the large numbers."""
+"""What vectors can't say about durable functions: versions of their workflows, and sizes of their journals."""
 
 import json
 import time
@@ -6,14 +6,11 @@ from datetime import datetime
 
 import pytest
 
-from harness import until
+from harness import checked, until
 
 
-def start(suite, queue, calls, *, undo=False):
-    """Starts a run of the task `durable`."""
-    children = {"children": ["conformance-child"]}
-    compensate = {"compensate": {"task": {"type": "durable.undo", "queue": queue}, "with": "${self.with}"}}
-    return suite.task("durable", queue, step=compensate if undo else {}, task=children, calls=calls)
+def start(suite, queue, calls):
+    return suite.task("durable", queue, calls=calls)
 
 
 def signal(task, name, value):
@@ -24,76 +21,35 @@ def journal(task):
     return task.cluster.read("runs", "journal", task.run_id)["events"]
 
 
-def until_suspended(task, count=1):
-    until(f"{task.run_id} is suspended", lambda: task.outcomes().count("suspended") >= count)
+def until_suspended(task):
+    until(f"{task.run_id} is suspended", lambda: "suspended" in task.outcomes())
 
 
 def seconds(text):
     return datetime.fromisoformat(text).timestamp()
 
 
-def test_a_function_waits_for_times_signals_and_children(suite, library):
-    calls = [
-        {"step": "one"},
-        {"publish": "status", "value": {"stage": 1}},
-        {"receive": ["go", "stop"]},
-        {"receive": ["go"], "ms": 1},
-        {"wait": 1},
-        {"child": "conformance-child", "input": 21},
-        {"child": "conformance-child", "input": 0},
-        {"step": "two"},
-    ]
-    task = start(suite, library.name, calls)
-    until_suspended(task)
-    assert 'a signal "go" or "stop"' in suite.cluster.quorus("runs", "why", task.run_id)
-    assert suite.cluster.read("runs", "journal", task.run_id, "--published", "status") == {"stage": 1}
-    signal(task, "stop", 7)
-    output = task.ended()["output"]
-    assert output == ["one", None, {"name": "stop", "value": 7}, None, None, 42, {"failed": "Zero"}, "two"]
-    assert task.notes() == ["one", "two"]
-    assert "signal stop from suite" in suite.cluster.quorus("runs", "describe", task.run_id)
+@pytest.mark.not_rust
+def test_no_caller_changes_the_runs_of_others(suite, library):
+    call = suite.cluster.call
 
+    def started(*timeout_ms):
+        """No worker serves these runs."""
+        run_id = suite.name("caller")
+        checked(suite.call(library, "start-function", run_id, *timeout_ms, stdin='{"notes": "", "calls": []}'))
+        return lambda: call("RunService/GetRun", run_id=run_id)["run"]
 
-def test_a_signal_is_received_once_although_the_worker_dies(suite, library):
-    queue, name = f"{library.name}-own", suite.name("crew")
-    gate = suite.folder / suite.name("gate")
-    with suite.worker(library, queue, QUORUS_WORKER_NAME=name) as first:
-        task = start(suite, queue, [{"receive": ["go"]}, {"hold": str(gate)}, {"receive": ["go"]}])
-        until_suspended(task)
-        signal(task, "go", 1)
-        task.wait_for("holding 2", first)
-        signal(task, "go", 2)
-        first.kill()
-    gate.touch()
-    with suite.worker(library, queue, QUORUS_WORKER_NAME=name):
-        assert task.ended()["output"] == [{"name": "go", "value": 1}, None, {"name": "go", "value": 2}]
+    def latest():
+        return suite.cluster.read("workflows", "get", "durable")
 
-
-def test_a_cancelled_function_is_undone_backwards(suite, library):
-    if library.name == "rust":
-        pytest.skip("the Rust program has no undo")
-    calls = [{"step": "one", "undo": True}, {"step": "two"}, {"step": "three", "undo": True}, {"wait": 3_600_000}]
-    task = start(suite, library.name, calls, undo=True)
-    until_suspended(task)
-    suite.cluster.quorus("runs", "cancel", task.run_id)
-    assert task.ended()["status"] == "cancelled"
-    assert task.notes() == ["one", "two", "three", "undo three", "undo one"]
-
-
-def test_a_step_whose_worker_dies_in_the_last_attempt_is_undone(suite, library):
-    if library.name == "rust":
-        pytest.skip("the Rust program has no undo")
-    queue, name = f"{library.name}-own", suite.name("crew")
-    never = str(suite.folder / suite.name("never"))
-    calls = [{"step": "one", "add_undo": True}, {"step": "two", "add_undo": True, "until": never}]
-    compensate = {"task": {"type": "durable.undo", "queue": queue}, "with": "${self.with}"}
-    with suite.worker(library, queue, QUORUS_WORKER_NAME=name) as first:
-        task = suite.task("durable", queue, step={"compensate": compensate}, task={"on_crash": "fail"}, calls=calls)
-        task.wait_for("two", first)
-        first.kill()
-    with suite.worker(library, queue, QUORUS_WORKER_NAME=name):
-        assert task.ended()["status"] == "failed"
-    assert task.notes() == ["one", "two", "undo two", "undo one"]
+    first = started()
+    deployed = latest()
+    deployed["spec"]["description"] = suite.name("deploy")
+    suite.cluster.quorus("apply", "-f", "-", stdin=json.dumps(deployed))
+    hasty, older = started("100"), started()
+    until("the run with the timeout has failed", lambda: hasty()["status"] == "failed")
+    assert (older()["status"], older()["workflow_version"]) == ("running", first()["workflow_version"])
+    assert latest()["spec"] == deployed["spec"]
 
 
 def test_a_journal_is_larger_than_a_message_and_has_a_limit(suite, library):
