@@ -121,8 +121,8 @@ def main() -> None:
     if options.waits is not None and options.waits < 200:
         parser.error("--waits needs at least 200 steps")
     # The Rust program lacks the call `repeat`.
-    default = [name for name in COMMANDS if not options.waits or name != "rust"]
-    libraries: list[Library] = options.library or [Library.parse(name) for name in default]
+    names = [name for name in COMMANDS if not options.waits or name != "rust"]
+    libraries: list[Library] = options.library or [Library.parse(name) for name in names]
     (report_waits if options.waits else report_chain)(libraries, options)
 
 

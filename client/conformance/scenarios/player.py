@@ -196,7 +196,7 @@ class Facts:
         self.failure, self.message = failure.get("type"), failure.get("message", "")
         self.usage, self.unread = self._run.get("usage", {}), self._run.get("unread_signals", 0)
         self.round, self.blocked_attempts = self._journal.get("round", 0), self._journal.get("blocked", 0)
-        self.entries = self._journal.get("entries", 0)
+        self.entries = self._journal.get("length", 0)
 
     def differences(self, expected):
         for name, value in expected.items():
