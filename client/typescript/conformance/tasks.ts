@@ -1,7 +1,5 @@
-import { randomBytes } from "node:crypto";
-import { appendFileSync, existsSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
-import { CancelledError, ChildFailed, type Context, ReleasedError, task, type Task, TaskError } from "quorus-sdk";
+import { CancelledError, type Context, ReleasedError, task, type Task, TaskError } from "quorus-sdk";
+import { note, waitFor } from "./files.js";
 import { digest, type Ledger } from "./ledger.js";
 
 interface Waiting {
@@ -19,70 +17,7 @@ interface Work {
   nothing_done?: boolean;
 }
 
-type Call =
-  | { step: string; bytes?: number; undo?: boolean; add_undo?: boolean; until?: string }
-  | { wait: number }
-  | { receive: string[]; ms?: number }
-  | { child: string; input?: unknown }
-  | { publish: string; value?: unknown }
-  | { hold: string };
-
-interface Durable {
-  notes?: string;
-  calls: Call[];
-}
-
-function note(file: string | undefined, line: string): void {
-  if (file) appendFileSync(file, `${line}\n`);
-}
-
-async function waitFor(file: string, ctx: Context): Promise<void> {
-  while (!existsSync(file)) await ctx.sleep(50);
-}
-
-function release(result: string, { notes }: Durable): void {
-  note(notes, `undo ${result}`);
-}
-
-async function make(call: Call, notes: string | undefined, ctx: Context): Promise<unknown> {
-  if ("step" in call) {
-    const { step: name, bytes, undo, until } = call;
-    if (call.add_undo) await ctx.addUndo(name, release, name);
-    const result = await ctx.step({ name, undo: undo ? release : undefined }, async () => {
-      note(notes, name);
-      if (until) while (!existsSync(until)) await sleep(50);
-      return bytes === undefined ? name : randomBytes(bytes).toString("base64").slice(0, bytes);
-    });
-    return bytes === undefined ? result : null;
-  }
-  if ("receive" in call) {
-    const signal = await ctx.receive(call.receive, call.ms);
-    return signal ? { name: signal.name, value: signal.value } : null;
-  }
-  if ("child" in call) {
-    return ctx.child(call.child, call.input).catch((error: unknown) => {
-      if (error instanceof ChildFailed) return { failed: error.type };
-      throw error;
-    });
-  }
-  if ("wait" in call) {
-    await ctx.wait(call.wait);
-  } else if ("publish" in call) {
-    await ctx.publish(call.publish, call.value);
-  } else {
-    note(notes, `holding ${ctx.attempt}`);
-    await waitFor(call.hold, ctx);
-  }
-  return null;
-}
-
 export const scenarioTasks = [
-  task("durable", { undo: [release], children: ["conformance-child"] }, async ({ notes, calls }: Durable, ctx) => {
-    const results = [];
-    for (const call of calls) results.push(await make(call, notes, ctx));
-    return results;
-  }),
-
   task("bench", (input) => input),
   task("echo", (input) => input),
 

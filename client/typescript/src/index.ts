@@ -5,8 +5,14 @@
  * @packageDocumentation
  */
 
-export { type Applied, Client, type ClientOptions, type StartOptions } from "./client/client.js";
-export { type ChangeOptions, type Logs, RunFailedError, RunHandle } from "./client/run-handle.js";
+export {
+  type Applied,
+  Client,
+  type ClientOptions,
+  type SignalWithStartOptions,
+  type StartOptions,
+} from "./client/client.js";
+export { AskFailedError, type ChangeOptions, type Logs, RunFailedError, RunHandle } from "./client/run-handle.js";
 export type { CallOptions } from "./client/session.js";
 export type {
   EventType,
@@ -20,7 +26,7 @@ export type {
   StepStatus,
 } from "./client/views.js";
 export type { ConnectionOptions } from "./connection/settings.js";
-export { ChildFailed, StepFailed } from "./durable/errors.js";
+export { ChildFailed, StepFailed, StepInterrupted } from "./durable/errors.js";
 export type { Recorded } from "./durable/results.js";
 export type { Duration } from "./durable/time.js";
 export { Encryption, type EncryptionOptions } from "./encryption.js";
@@ -40,7 +46,15 @@ export { RawValue } from "./payload.js";
 export type { Schema } from "./schema.js";
 export type { SecretsOptions } from "./secrets/secrets.js";
 export { VERSION } from "./version.js";
-export type { Calls, Context, Received, StepName } from "./worker/context.js";
+export type {
+  Calls,
+  ChildHandle,
+  ChildOptions,
+  Context,
+  Received,
+  ReceiveOptions,
+  StepName,
+} from "./worker/context.js";
 export { type Cancellation, CancelledError, ReleasedError, TaskError, type TaskErrorOptions } from "./worker/errors.js";
 export { type Child, type Handler, type Task, task, type TaskOptions, type Undo } from "./worker/task.js";
 export { Worker, type WorkerOptions } from "./worker/worker.js";

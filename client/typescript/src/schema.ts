@@ -26,6 +26,13 @@ export async function validate<T>(schema: Schema<unknown, T>, value: unknown): P
   throw new InvalidValueError(result.issues.map(describe).join("; "));
 }
 
+/** For values that must be read without a pause. `problem` lists all issues. */
+export function validateAtOnce(schema: Schema, value: unknown): { value?: unknown; problem?: string } {
+  const result = schema["~standard"].validate(value);
+  if (result instanceof Promise) throw new InvalidValueError("the schema of a signal must not be asynchronous");
+  return result.issues ? { problem: result.issues.map(describe).join("; ") } : { value: result.value };
+}
+
 function describe({ message, path = [] }: Issue): string {
   const field = path.map((part) => String(typeof part === "object" ? part.key : part)).join(".");
   return field === "" ? message : `${field}: ${message}`;

@@ -12,7 +12,9 @@ import { QuorusError } from "./errors.js";
 import { defaultLogger } from "./logger.js";
 import { Worker, type WorkerOptions } from "./worker/worker.js";
 
-export { play, type Played, type PlayedSignal, type PlayOptions } from "./durable/play.js";
+export { play, type Played, type PlayedReply } from "./testing/play.js";
+export { type Misfit, replay, ReplayError, type ReplaySource } from "./testing/replay.js";
+export type { PlayedSignal, PlayOptions } from "./testing/stage.js";
 
 /** Options of {@link DevCluster.start}. */
 export interface DevClusterOptions {

@@ -161,8 +161,11 @@ test("an attempt ends after its steps, and they keep their context", async () =>
 test("wrong calls fail the task before they have an effect, also if they are caught", async () => {
   const never = () => assert.fail("the step was executed");
   const cases = [
-    [(ctx) => Promise.all([ctx.wait(1), ctx.receive("go")]), /one wait at a time/],
-    [(ctx) => nextTurn().then(() => Promise.all([ctx.wait(1), ctx.wait(2)])), /one wait at a time/],
+    [(ctx) => Promise.all(Array.from({ length: 1001 }, () => ctx.child("other"))), /1000 child runs are open/],
+    [(ctx) => ctx.reply({ name: "go" }, 1), /what ctx.receive has returned/],
+    [(ctx) => ctx.continueWith(NaN), /NaN/],
+    [(ctx) => ctx.step("a", () => ctx.patched("tax")), /inside of the step `a`/],
+    [(ctx) => Promise.all([1, 2].map(async (n) => (await n, ctx.patched("tax")))), /only the main one/],
     [(ctx) => ctx.wait("soon"), /no duration/],
     [(ctx) => ctx.wait(new Date(NaN)), /invalid Date/],
     [(ctx) => ctx.receive([]), /expected 1 to 16/],

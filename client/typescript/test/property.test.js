@@ -8,11 +8,11 @@ import { randomFunction, randomOf, simulate } from "./simulation.js";
 const SEEDS = Number(process.env.QUORUS_SEEDS ?? 15);
 
 /** Returns the first thing that goes wrong. */
-async function search(Tested) {
+async function search(Tested, isNewer = false) {
   const refused = new Set();
   // In seed 152, a branch that awaits a timer shifts the numbers of other calls.
   for (const seed of new Set([...Array(SEEDS).keys(), 152])) {
-    const tree = randomFunction(randomOf(seed));
+    const tree = randomFunction(randomOf(seed), isNewer);
     // Up to its first crash, each execution is the same as that without one.
     for (let point = -1, points = 0; point < points; point++) {
       const crashes = point < 0 ? [] : [point, point + 1 + ((seed + point) % 20)];
@@ -40,28 +40,34 @@ test("random functions with a crash at each point end as they could without one"
   assert.equal(await search(Journal), undefined);
 });
 
+test("so do those with several waits, and with a patch that is deployed at the crash", async () => {
+  assert.equal(await search(Journal, true), undefined);
+});
+
 const MISTAKES = {
   "entries are handed over in the order of the calls": [
-    "journal.js",
-    "this.#entries = [...entries]",
-    "this.#entries = entries.toSorted((a, b) => a.call - b.call)",
+    "log.js",
+    "const entry of entries",
+    "const entry of entries.toSorted((a, b) => a.call - b.call)",
   ],
   "a caught failure is not recorded": ["journal.js", "!failed || !this.#recorder.hasJournal", "true"],
   "a step begins before the caught failure is acknowledged": [
     "journal.js",
-    "this.#acknowledged >= this.#barrier",
+    "this.#log.acknowledged >= this.#barrier",
     "true",
   ],
-  "an entry is handed over before it is acknowledged": ["journal.js", "this.#got >= this.#acknowledged ||", ""],
+  "an entry is handed over before it is acknowledged": ["journal.js", "this.#got >= this.#log.acknowledgedEnds ||", ""],
   "calls are told apart only by number and name": ["matching.js", "mark: markOf(entry.fingerprint)", "mark: undefined"],
+  "a patch applies to a run that has passed it": ["journal.js", "mayRecord && !isPast", "mayRecord", true],
+  "a recorded patch is not read": ["journal.js", "this.#log.patches.get(name)", "undefined", true],
 };
 
-for (const [what, [file, ...change]] of Object.entries(MISTAKES)) {
+for (const [what, [file, right, mistake, isNewer]] of Object.entries(MISTAKES)) {
   test(`the random functions show it if ${what}`, async () => {
-    const url = planted(file, change);
+    const url = planted(file, [right, mistake]);
     const changed = await import(
       file === "journal.js" ? url : planted("journal.js", undefined, { [`./${file}`]: url })
     );
-    assert.match((await search(changed.Journal)) ?? "nothing", /^seed/);
+    assert.match((await search(changed.Journal, isNewer)) ?? "nothing", /^seed/);
   });
 }

@@ -6,12 +6,13 @@ import { type ConnectionOptions, resolveSettings } from "../connection/settings.
 import { Encryption } from "../encryption.js";
 import { ApiError, ConfigurationError, QuorusError, type Violation } from "../errors.js";
 import { RunSchema } from "../gen/quorus/v1/common_pb.js";
+import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
 import { ConflictPolicy, ReusePolicy, RunService } from "../gen/quorus/v1/run_pb.js";
 import { TriggerService } from "../gen/quorus/v1/trigger_pb.js";
 import { type Problem, WorkflowService } from "../gen/quorus/v1/workflow_pb.js";
 import { type Serialized, stringifyJson, unicodeEscape } from "../json.js";
 import { activeTrace } from "../tracing.js";
-import { isTask, nameOfChild, type Task } from "../worker/task.js";
+import { isCopy, isTask, nameOfChild, type Task } from "../worker/task.js";
 import { Trigger } from "../workflow/trigger.js";
 import { Workflow, workflowOf } from "../workflow/workflow.js";
 import { RunHandle } from "./run-handle.js";
@@ -37,7 +38,7 @@ export interface StartOptions extends CallOptions {
   /** A start with the same id returns the same run, for 7 days. Default: a new one, which all tries of this call share. */
   requestId?: string;
   labels?: Readonly<Record<string, string>>;
-  /** The version of the workflow. Default: the latest. */
+  /** The version of the workflow. Default: the latest, or for a task the one that its code describes. */
   version?: number;
   /** What happens if a run with this id is active. Default: `reject`. */
   onConflict?: Lowercase<Exclude<keyof typeof ConflictPolicy, "UNSPECIFIED">>;
@@ -62,6 +63,20 @@ export interface Applied {
 
 type AnyWorkflow = Pick<Workflow, "name" | "toDefinition">;
 
+/** How a start applies a function. An explicit `apply` sets neither field. */
+interface ApplyOptions extends CallOptions {
+  readonly reuseVersion?: boolean;
+  readonly keepLatest?: boolean;
+}
+
+/** Options of {@link Client.signalWithStart}. A repeated call with the same `signalId` sends no second signal. */
+export interface SignalWithStartOptions extends Omit<StartOptions, "onConflict"> {
+  runId: string;
+  name: string;
+  value?: unknown;
+  signalId?: string;
+}
+
 type StartArguments<Input> = undefined extends Input
   ? [input?: Input, options?: StartOptions]
   : [input: Input, options?: StartOptions];
@@ -79,8 +94,8 @@ export class Client implements Disposable {
   readonly #session: Session;
   /** Of this client's last `apply`. Starts pass it, so that any node knows that version. */
   #revision = 0n;
-  /** Functions whose workflows a start need not apply again. */
-  readonly #applied = new WeakSet<Task<never>>();
+  /** The version that a start has applied for each function. 0 if the key may not apply. */
+  readonly #versions = new WeakMap<Task<never>, number>();
 
   constructor(options: ClientOptions = {}) {
     const { env = process.env, timeoutMs = 30_000 } = options;
@@ -117,7 +132,7 @@ export class Client implements Disposable {
   async #applyAll(
     given: AnyWorkflow | Task<never> | string,
     seen: Set<object>,
-    options: CallOptions,
+    options: ApplyOptions,
   ): Promise<Applied> {
     if (typeof given === "string") return this.#applyOne(given, options);
     seen.add(given);
@@ -125,7 +140,8 @@ export class Client implements Disposable {
     const workflow = isTask(given) ? workflowOf(given) : given;
     const scopes = workflow instanceof Workflow ? [workflow, workflow.finally, workflow.onAttention] : [];
     for (const child of scopes.flatMap(({ children }) => [...children])) {
-      if (typeof child !== "string" && !seen.has(child)) await this.#applyAll(child, seen, options);
+      if (typeof child !== "string" && !seen.has(child))
+        await this.#applyAll(child, seen, { ...options, keepLatest: false });
     }
     return this.#applyOne(workflow, options);
   }
@@ -142,7 +158,7 @@ export class Client implements Disposable {
     );
   }
 
-  async #applyOne(workflow: AnyWorkflow | string, options: CallOptions): Promise<Applied> {
+  async #applyOne(workflow: AnyWorkflow | string, options: ApplyOptions): Promise<Applied> {
     const session = this.#session;
     const isText = typeof workflow === "string";
     // A workflow that was built in code names its namespace.
@@ -150,7 +166,8 @@ export class Client implements Disposable {
     const text = isText ? workflow : sourceOf(workflow, session.namespace);
     const definition = { case: "source", value: { text } } as const;
     const send = async (dryRun: boolean) => {
-      const request = { definition, namespace, dryRun, principal: session.principal };
+      const { reuseVersion, keepLatest } = options;
+      const request = { definition, namespace, dryRun, reuseVersion, keepLatest, principal: session.principal };
       const answer = await session.call(WorkflowService.method.applyWorkflow, request, options);
       if (namespace === "default" || answer.workflow?.workflow?.metadata?.namespace) return answer;
       const cause = `the node is older than 0.4.0, and ignores the client's namespace \`${namespace}\``;
@@ -192,7 +209,7 @@ export class Client implements Disposable {
     workflow: Workflow<Input, Output>,
     ...rest: StartArguments<NoInfer<Input>>
   ): Promise<RunHandle<Output>>;
-  /** Starts a function alone. The first start of a client applies it, if the key may do that. */
+  /** Starts a function alone. The first start of a client applies it, if the key may do that, and reverts no deploy. */
   start<Input, Output>(
     task: Task<Input, Output>,
     ...rest: StartArguments<NoInfer<Input>>
@@ -204,19 +221,65 @@ export class Client implements Disposable {
     options: StartOptions = {},
   ): Promise<RunHandle> {
     const session = this.#session;
+    const request = await this.#startRequest(what, input, options);
+    const { run } = await session.call(RunService.method.startRun, request, options);
+    if (!run) throw new QuorusError("the node's answer has no run");
+    return new RunHandle(session, run.runId, run.runUid);
+  }
+
+  /** Signals the run with this id. Starts it first, in the same step, unless it is open. */
+  signalWithStart<Input, Output>(
+    workflow: Workflow<Input, Output>,
+    input: NoInfer<Input>,
+    options: SignalWithStartOptions,
+  ): Promise<RunHandle<Output>>;
+  signalWithStart<Input, Output>(
+    task: Task<Input, Output>,
+    input: NoInfer<Input>,
+    options: SignalWithStartOptions,
+  ): Promise<RunHandle<Serialized<Awaited<Output>>>>;
+  signalWithStart<Output = unknown>(
+    workflow: string,
+    input: unknown,
+    options: SignalWithStartOptions,
+  ): Promise<RunHandle<Output>>;
+  async signalWithStart(
+    what: AnyWorkflow | Task<never> | string,
+    input: unknown,
+    options: SignalWithStartOptions,
+  ): Promise<RunHandle> {
+    const session = this.#session;
+    const start = await this.#startRequest(what, input, options);
+    const signalId = options.signalId || start.requestId;
+    const request = { start, name: options.name, signalId, payload: session.payload(options.value, signalId) };
+    const { run } = await session.call(LifecycleService.method.signalWithStartRun, request, options);
+    if (!run) throw new QuorusError("the node's answer has no run");
+    return new RunHandle(session, run.runId, run.runUid);
+  }
+
+  async #versionOf(task: Task<never>, options: CallOptions): Promise<number> {
+    const apply = () =>
+      this.#applyAll(task, new Set(), { ...options, reuseVersion: true, keepLatest: isCopy(task) }).catch(
+        (error: unknown) => {
+          if (!(error instanceof ApiError && error.code === "PERMISSION_DENIED")) throw error;
+        },
+      );
+    const version = this.#versions.get(task) ?? (await apply())?.version ?? 0;
+    this.#versions.set(task, version);
+    return version;
+  }
+
+  async #startRequest(what: AnyWorkflow | Task<never> | string, input: unknown, options: StartOptions) {
+    const session = this.#session;
     const requestId = options.requestId || randomUUID();
     const trace = options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
     const payload = session.payload(input, requestId);
-    if (typeof what !== "string" && isTask(what) && !options.version && !this.#applied.has(what)) {
-      await this.apply(what, options).catch((error: unknown) => {
-        if (!(error instanceof ApiError && error.code === "PERMISSION_DENIED")) throw error;
-      });
-      this.#applied.add(what);
-    }
-    const request = {
+    const version =
+      options.version || (typeof what !== "string" && isTask(what) ? await this.#versionOf(what, options) : 0);
+    return {
       namespace: session.namespace,
       workflow: nameOfChild(what),
-      workflowVersion: BigInt(options.version ?? 0),
+      workflowVersion: BigInt(version),
       runId: options.runId,
       requestId,
       input: payload,
@@ -227,9 +290,6 @@ export class Client implements Disposable {
       ...trace,
       principal: session.principal,
     };
-    const { run } = await session.call(RunService.method.startRun, request, options);
-    if (!run) throw new QuorusError("the node's answer has no run");
-    return new RunHandle(session, run.runId, run.runUid);
   }
 
   /** Returns a handle of the run with this id. It makes no call. */

@@ -1,5 +1,5 @@
 import { randomUUID } from "node:crypto";
-import { NAME_BYTES_MAX } from "../durable/entry.js";
+import { NAME_BYTES_MAX, REPLY } from "../durable/entry.js";
 import { ApiError, QuorusError } from "../errors.js";
 import { type Payload, type Run as RunMessage, RunSchema, RunStatus } from "../gen/quorus/v1/common_pb.js";
 import { JournalKind } from "../gen/quorus/v1/journal_pb.js";
@@ -7,6 +7,7 @@ import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
 import { LogService, StepLogLineSchema } from "../gen/quorus/v1/log_pb.js";
 import { EventType, type HistoryEvent, HistoryEventSchema, RunService } from "../gen/quorus/v1/run_pb.js";
 import { cut } from "../worker/text.js";
+import { readRecording, type Recording } from "./recording.js";
 import type { CallOptions, Session } from "./session.js";
 import type { Failure, JournalEntry, LogLine, Run, RunEvent } from "./views.js";
 import { watchRun } from "./watch.js";
@@ -31,6 +32,18 @@ export class RunFailedError extends QuorusError {
   }
 }
 
+/** A function has answered `ask` with an error, or its run has ended without a reply. */
+export class AskFailedError extends QuorusError {
+  override name = "AskFailedError";
+  /** That of the function's error, or `NoReply`. */
+  readonly type: string;
+
+  constructor(type: string, message: string) {
+    super(message);
+    this.type = type;
+  }
+}
+
 /** Options of calls that change a run. */
 export interface ChangeOptions extends CallOptions {
   /** Recorded in the history. */
@@ -49,7 +62,7 @@ export interface Logs {
 /**
  * Reads and changes one run. `Output` is the type of its result.
  *
- * `result`, `wait` and `watch` have no time limit while a node answers. Pass `AbortSignal.timeout()` for one.
+ * `result`, `wait`, `watch` and `ask` have no time limit while a node answers. Pass `AbortSignal.timeout()` for one.
  */
 export class RunHandle<Output = unknown> {
   readonly id: string;
@@ -137,6 +150,11 @@ export class RunHandle<Output = unknown> {
     return entries.toReversed();
   }
 
+  /** @internal What `replay` needs. */
+  async recording(step: string | undefined, runUid = this.uid): Promise<Recording> {
+    return readRecording(this.#session, await this.#read(runUid, "", {}), step);
+  }
+
   /** Returns the log lines of the run, or of one step or attempt. */
   async logs(options: CallOptions & { step?: string; attempt?: number } = {}): Promise<Logs> {
     const session = this.#session;
@@ -155,6 +173,33 @@ export class RunHandle<Output = unknown> {
     const signalId = options.signalId || randomUUID();
     const request = { ...this.#change({}), name, signalId, payload: this.#session.payload(value, signalId) };
     await this.#session.call(LifecycleService.method.signalRun, request, options);
+  }
+
+  /**
+   * Sends a signal, and returns what a function of the run replies. A second call with the same `id` gets the same reply.
+   *
+   * @throws {AskFailedError} if the reply is an error, or the run ends without one.
+   */
+  async ask<Reply = unknown>(
+    name: string,
+    value?: unknown,
+    options: CallOptions & { id?: string } = {},
+  ): Promise<Reply> {
+    const signalId = options.id || randomUUID();
+    const { runUid, sequence } = await this.#read(this.uid, "", options);
+    await this.signal(name, value, { ...options, signalId }).catch((error: unknown) => {
+      // A run that has ended may have replied to this id.
+      if (!(options.id && error instanceof ApiError && error.code === "FAILED_PRECONDITION")) throw error;
+    });
+    for await (const { events } of this.#watch(options.id ? 1n : sequence + 1n, options, runUid)) {
+      const event = events.find((one) => publishes(one, REPLY) && one.journal?.signalId === signalId);
+      if (!event?.payload) continue;
+      await this.#checkShown(event.payload, runUid, options);
+      const reply = (await this.#session.value(event.payload, options)) as { value: Reply; error?: Failure };
+      if (reply.error) throw new AskFailedError(reply.error.type, reply.error.message);
+      return reply.value;
+    }
+    throw new AskFailedError("NoReply", `run \`${this.id}\` has ended without a reply to \`${name}\``);
   }
 
   /** Approves a step that waits for approvals. */
@@ -195,10 +240,10 @@ export class RunHandle<Output = unknown> {
     return this.#session.call(RunService.method.getRunHistory, request, options);
   }
 
-  #watch(fromSequence: bigint, options: CallOptions) {
+  #watch(fromSequence: bigint, options: CallOptions, runUid = this.uid ?? "") {
     const { nodes, namespace } = this.#session;
     const wholeRun = fromSequence === AFTER_ALL_EVENTS;
-    const request = { namespace, runId: this.id, runUid: this.uid ?? "", fromSequence, wholeRun };
+    const request = { namespace, runId: this.id, runUid, fromSequence, wholeRun };
     return watchRun(nodes, request, this.#session.limits(options));
   }
 

@@ -51,7 +51,7 @@ export class Session {
 
   /** Returns the value of a payload, and fetches it if it is a reference. */
   async value(payload: Payload, options: CallOptions): Promise<unknown> {
-    const encoded = await this.#fetch(payload, options);
+    const encoded = await this.fetch(payload, options);
     return decode(this.encryption?.decrypt(encoded) ?? encoded);
   }
 
@@ -64,7 +64,7 @@ export class Session {
     return view(schema, message, async (payload) => {
       let encoded: Encoded | undefined;
       try {
-        encoded = await this.#fetch(payload, options);
+        encoded = await this.fetch(payload, options);
         return decode(this.encryption?.decrypt(encoded) ?? encoded);
       } catch (error) {
         if (error instanceof EncryptionError && encoded !== undefined) return decode(encoded);
@@ -74,7 +74,8 @@ export class Session {
     });
   }
 
-  async #fetch(payload: Payload, options: CallOptions): Promise<Encoded> {
+  /** Returns a payload as it is stored. */
+  async fetch(payload: Payload, options: CallOptions): Promise<Encoded> {
     if (payload.encoding !== REFERENCE) return fromPayload(payload);
     const parts: Payload[] = [];
     for (let reference = asBuffer(payload.data).toString(); reference !== "";) {

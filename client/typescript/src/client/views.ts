@@ -3,6 +3,7 @@
 
 import type { DescEnum, DescMessage, Message, MessageShape } from "@bufbuild/protobuf";
 import { type Timestamp, timestampDate, TimestampSchema } from "@bufbuild/protobuf/wkt";
+import type { Kind } from "../durable/entry.js";
 import * as common from "../gen/quorus/v1/common_pb.js";
 import type { JournalKind } from "../gen/quorus/v1/journal_pb.js";
 import type { StepLogLine } from "../gen/quorus/v1/log_pb.js";
@@ -44,9 +45,9 @@ export interface RunEvent extends View<runs.HistoryEvent> {}
 /** A line that an attempt wrote. */
 export interface LogLine extends View<StepLogLine> {}
 
-/** A call of a durable function that has ended. */
+/** A call of a durable function that has ended, or what has happened in between. */
 export interface JournalEntry {
-  readonly kind: "step" | "wait" | "publish";
+  readonly kind: Kind;
   readonly name: string;
   /** The result of a step, the value of a signal, the output of a child run, or the published value. */
   readonly value: unknown;

@@ -19,6 +19,7 @@ interface Tag {
   /** Of the code that settled it. */
   settled: Trail | undefined;
   awaited: Tagged | undefined;
+  onSettled?: (() => void)[];
 }
 
 const TAG = Symbol("quorus.branch");
@@ -33,16 +34,23 @@ let isInReaction = false;
 let isHooked = false;
 /** Counts the stretches of code that run without an `await`. */
 let stretch = 0;
+/** The newest promise that has no parent, and was not given to `then` at once. */
+let combined: Tagged | undefined;
+let combinedBefore: Tagged | undefined;
 
 function hook(): void {
   isHooked = true;
   promiseHooks.createHook({
     init(promise: Tagged, awaited: Tagged | undefined) {
-      if (current) promise[TAG] = { made: current, settled: undefined, awaited };
+      if (!current) return;
+      promise[TAG] = { made: current, settled: undefined, awaited };
+      if (!awaited) [combinedBefore, combined] = [combined, promise];
+      else if (awaited === combined) combined = combinedBefore;
     },
     settled(promise: Tagged) {
       const tag = promise[TAG];
       if (tag && current) tag.settled = current;
+      if (tag?.onSettled) for (const act of tag.onSettled.splice(0)) act();
     },
     before(promise: Tagged) {
       const tag = promise[TAG];
@@ -59,7 +67,7 @@ function hook(): void {
 }
 
 function leave(): void {
-  current = fresh = undefined;
+  current = fresh = combined = combinedBefore = undefined;
   isInReaction = false;
 }
 
@@ -92,6 +100,15 @@ export function called(trail: Trail, answer: Tagged): void {
   answer[TAG] = { made: trail, settled: trail, awaited: undefined };
   // No hook shows the end of a callback, such as that of a timer.
   if (!isInReaction) queueMicrotask(leave);
+}
+
+/**
+ * Only while `Promise.race` or `any` takes an element: calls `act` when that race is decided. It has made its own promise
+ * first. Each one that it has made since wraps an element, and was given to `then` at once.
+ */
+export function whenCombinedSettles(act: () => void): void {
+  const tag = combined?.[TAG];
+  if (tag) (tag.onSettled ??= []).push(act);
 }
 
 function indexes(): number[] {

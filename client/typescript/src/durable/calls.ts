@@ -4,48 +4,52 @@ import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { messageOf } from "../errors.js";
 import { stringifyJson } from "../json.js";
 import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX, toPayload } from "../payload.js";
+import { type Schema, validateAtOnce } from "../schema.js";
 import { inStepSpan } from "../tracing.js";
 import type { Attempt } from "../worker/attempt.js";
-import type { Calls, StepName } from "../worker/context.js";
+import type { Calls, ChildOptions, ReceiveOptions, StepName } from "../worker/context.js";
 import { TaskError } from "../worker/errors.js";
 import { type Child, nameOfChild, type Task } from "../worker/task.js";
 import { cut } from "../worker/text.js";
-import { type Entry, NAME_BYTES_MAX, type Wait } from "./entry.js";
-import { ChildFailed, detailsOf, invalidStep, StepFailed } from "./errors.js";
-import type { Request } from "./journal.js";
+import { describeArguments } from "./arguments.js";
+import { type Entry, NAME_BYTES_MAX, REPLY, type Wait } from "./entry.js";
+import { ChildFailed, detailsOf, invalidStep, Mistake, StepFailed, StepInterrupted, typeOf } from "./errors.js";
+import { Instead, type Request } from "./request.js";
 import { record, restore } from "./results.js";
 import { type Duration, endOf } from "./time.js";
 
 const SIGNALS_MAX = 16;
 /** Nodes refuse times from here on. */
 const YEAR_10000_MS = Date.UTC(10_000, 0);
-/** Limits the time that a call needs to describe its arguments. */
-const ARGUMENT_PARTS_MAX = 64;
-const ARGUMENT_LENGTH_MAX = 256;
+
+const FINAL = { retryable: false };
 
 export const MIXED = "a task can't use both ctx.checkpoint and the calls of a durable function, such as ctx.step";
 
 const running = new AsyncLocalStorage<{ attempt: Attempt; name: string; isOver: boolean }>();
 
 export function callsOf(attempt: Attempt, task: Task<never>): Calls {
-  function call(describe: () => Request): Promise<never> {
-    const checked = () => {
-      const request = describe();
-      const outer = running.getStore();
-      if (outer?.attempt === attempt && !outer.isOver) {
-        throw invalidStep(
-          `\`${request.name}\` is inside of the step \`${outer.name}\`, which a later attempt may skip`,
-        );
-      }
-      if (attempt.hasOwnCheckpoint) throw invalidStep(MIXED);
-      if (!attempt.hasJournal && (request.kind !== "step" || request.undo)) {
-        const what = request.undo ? "an undo" : request.kind === "wait" ? "a wait" : "ctx.publish";
-        if (attempt.isCompat) throw invalidStep(`${what} needs a worker without QUORUS_STEP_COMPAT`);
-        throw invalidStep(`${what} needs a cluster of format 5: upgrade all its nodes`);
-      }
-      return request;
-    };
-    return attempt.journal.call(checked) as Promise<never>;
+  /** `what` names the part of the call that needs format 5, and `newer` the one that needs format 6. */
+  function checkUse(name: string, what: string | undefined, newer: string | undefined): void {
+    const outer = running.getStore();
+    if (outer?.attempt === attempt && !outer.isOver) {
+      throw invalidStep(`\`${name}\` is inside of the step \`${outer.name}\`, which a later attempt may skip`);
+    }
+    if (attempt.hasOwnCheckpoint) throw invalidStep(MIXED);
+    const missing = newer && !attempt.hasBegins ? newer : what && !attempt.hasJournal ? what : undefined;
+    if (!missing) return;
+    if (attempt.isCompat) throw invalidStep(`${missing} needs a worker without QUORUS_STEP_COMPAT`);
+    throw invalidStep(`${missing} needs a cluster of format ${newer ? 6 : 5}: upgrade all its nodes`);
+  }
+
+  function allowed(request: Request, newer?: string): Request {
+    const what = request.undo ? "an undo" : { step: undefined, wait: "a wait", publish: "ctx.publish" }[request.kind];
+    checkUse(request.name, what, newer);
+    return request;
+  }
+
+  function call(describe: () => Request, newer?: string): Promise<never> {
+    return attempt.journal.call(() => allowed(describe(), newer)) as Promise<never>;
   }
 
   function nameOf(given: unknown, what: string): string {
@@ -55,16 +59,18 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
     return attempt.hasJournal && attempt.older.length === 0 ? cut(name, NAME_BYTES_MAX) : name;
   }
 
-  function undoOf(stepName: string, undo: StepName["undo"]): string | undefined {
-    if (undo === undefined) return undefined;
+  function undoOf(callName: string, undo: StepName["undo"]): Pick<Request, "undo" | "check"> {
+    if (undo === undefined) return {};
     const [name] = Object.entries(task.undo ?? {}).find((named) => named.includes(undo)) ?? [];
-    const what = `the step \`${stepName}\` has an undo`;
+    const what = `the step \`${callName}\` has an undo`;
     if (name === undefined) throw invalidStep(`${what} that is not in the option \`undo\` of its task`);
-    if (attempt.hasJournal && !attempt.task.hasCompensation) {
+    const check = () => {
+      if (attempt.task.hasCompensation) return;
       const remedy = `compensate: {task: {type: ${task.type}.undo}, with: "\${self.with}"}`;
-      throw invalidStep(`${what}, but nothing would call it. Add this to the step of the workflow: ${remedy}`);
-    }
-    return name;
+      const add = "Add this to the step of the workflow, and migrate open runs";
+      throw invalidStep(`${what}, but nothing would call it. ${add}: ${remedy}`);
+    };
+    return { undo: name, check };
   }
 
   /** A value that is refused has had no effect yet. */
@@ -78,10 +84,13 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
     throw invalidStep(`${what} has more than ${PAYLOAD_BYTES_MAX} bytes`);
   }
 
-  /** A child would take the mask for the value. */
-  function withoutSecret(plain: Encoded): Encoded {
-    if (Buffer.compare(toPayload(attempt.mask.value(plain)).data, toPayload(plain).data) === 0) return plain;
-    throw new Error("it has a secret; the child's definition must name the secret itself");
+  /** A child or a later round would take the mask for the value. */
+  function inputOf(value: unknown, what: string, remedy: string): Encoded {
+    return sendable(value, what, (plain) => {
+      const isSame = Buffer.compare(toPayload(attempt.mask.value(plain)).data, toPayload(plain).data) === 0;
+      if (isSame) return attempt.encrypt(plain);
+      throw new Error(`it has a secret; ${remedy}`);
+    });
   }
 
   function step(given: string | StepName, body: (...args: never) => unknown, args: unknown[]): Request {
@@ -99,10 +108,13 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       if (hadSecret) attempt.log(`the result of the step \`${name}\` has a secret, which is masked`);
       return json;
     };
+    const { undo, atMostOnce = false } = typeof given === "object" ? given : {};
     return {
       kind: "step",
       name,
-      undo: undoOf(name, typeof given === "object" ? given.undo : undefined),
+      ...undoOf(name, undo),
+      atMostOnce,
+      begins: atMostOnce || (undo !== undefined && attempt.isRepairable),
       // A hash of a short value would reveal it.
       args: attempt.hasHiddenValues ? "" : describeArguments(args),
       // The step may be executed later, but keeps the `AsyncLocalStorage` of its call.
@@ -112,6 +124,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
         if (!failure) return resultOf(entry);
         // Nodes put a prefix before a type that is reserved for them. The first attempt has got it without.
         const type = failure.type.replace(/^Worker\.(?=Quorus)/, "");
+        if (type === "StepInterrupted") throw new StepInterrupted(failure.message);
         throw new StepFailed(type, failure.message, { retryable: false, details: detailsOf(failure) });
       },
     };
@@ -123,43 +136,126 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
     return { kind: "wait", name: nameOf(name, "a wait"), wait: until, read };
   };
 
+  function receive(signals: string[], end: Wait, schema: Schema | undefined): Request {
+    return wait(`receive ${signals.join(", ")}`, { signals, ...end }, (entry, begin) => {
+      const { signal: name, sender = "", signalId: id = "" } = entry;
+      if (!name) return undefined;
+      const { value, problem } = schema ? validateAtOnce(schema, valueOf(entry)) : { value: valueOf(entry) };
+      // Programs of 0.4.0 may return a signal, so the id is left out of its JSON.
+      if (problem === undefined) return Object.defineProperty({ name, value, sender }, "id", { value: id });
+      const error = new TaskError("InvalidSignal", `the signal \`${name}\` does not fit: ${problem}`, FINAL);
+      if (!attempt.isRepairable) throw error;
+      const deadline = end.forMs === undefined ? end : { untilMs: (begin ?? entry).startedMs + end.forMs };
+      return new Instead(rejection(id, error), receive(signals, deadline, schema));
+    });
+  }
+
+  /** It is recorded even if nobody has asked. So a signal that earlier code has accepted is a mismatch. */
+  function rejection(signalId: string, error: TaskError): Request {
+    const request = reply(signalId, error);
+    const execute = () => {
+      attempt.log(`${error.message}. It is ignored`);
+      return request.execute!();
+    };
+    return { ...request, reason: error.message, execute };
+  }
+
+  function reply(signalId: string, given: unknown): Request {
+    const failure = given instanceof Error && { type: "type" in given ? String(given.type) : typeOf(given), given };
+    const value = sendable(failure ? null : given, "a reply", (plain) => {
+      if (failure) {
+        const [type, message] = [attempt.mask.text(failure.type), attempt.masked(failure.given.message)];
+        return stringifyJson({ error: { type, message } });
+      }
+      // The encrypted fields are those of the value.
+      const sealed = attempt.encrypt(attempt.mask.value(plain));
+      if (typeof sealed !== "string") throw new Error("it must be JSON");
+      return `{"value":${sealed}}`;
+    });
+    return { kind: "publish", name: REPLY, signalId, execute: async () => value, read: () => undefined };
+  }
+
+  function childRun(workflow: Child, input: unknown, options: ChildOptions = {}): Request {
+    const child = nameOf(nameOfChild(workflow), "a child");
+    const remedy = "the child's definition must name the secret itself";
+    const childInput = inputOf(input, `the input of the child \`${child}\``, remedy);
+    const request = wait(`child ${child}`, { child, childInput }, (entry) => {
+      const { failure, childRunId: runId } = entry;
+      if (!failure) return valueOf(entry);
+      throw new ChildFailed(failure.type, failure.message, { runId, details: detailsOf(failure) });
+    });
+    const { undo, check: checkUndo } = undoOf(request.name, options.undo);
+    const check = () => {
+      checkUndo?.();
+      // For other functions, the node reports this.
+      if (!attempt.isRepairable || attempt.task.children.includes(child)) return;
+      const add = "Add it to the option `children`, apply the workflow, and migrate this run";
+      throw invalidStep(`\`${child}\` is not among the children of the run's definition. ${add}`);
+    };
+    return { ...request, undo, check, args: attempt.hasHiddenValues ? "" : describeArguments([input]) };
+  }
+
   return {
-    step: (name, body, ...args) => call(() => step(name, body, args)),
+    step(given, body, ...args) {
+      const { name, atMostOnce } = typeof given === "object" ? { ...given } : { name: given, atMostOnce: false };
+      if (attempt.cancellation?.reason === "requested") {
+        const remedy = attempt.flags.tidiesUp ? "" : ". To execute steps then, give the task the option `tidyUp`";
+        attempt.log(`the step \`${name}\` is refused, because the attempt was cancelled${remedy}`);
+      }
+      return call(() => step(given, body, args), atMostOnce ? "atMostOnce" : undefined);
+    },
 
     addUndo: (given, undo, value) =>
       call(() => {
         const name = `begin ${nameOf(given, "an undo")}`;
         if (!undo) throw invalidStep(`ctx.addUndo needs the function that undoes \`${given}\``);
-        return step({ name, undo }, () => value, [value]);
+        // It has no effect, so it is never in doubt.
+        return { ...step({ name, undo }, () => value, [value]), begins: false };
       }),
 
     now: () => call(() => ({ ...step("now", () => new Date(attempt.now()).toISOString(), []), read: dateOf })),
 
     wait: (time: Duration | Date) => call(() => wait("wait", endOf(time), () => undefined)),
 
-    receive: (names: string | readonly string[], timeout?: Duration | Date) =>
+    receive: (names: string | readonly string[], given?: Duration | Date | ReceiveOptions) =>
       call(() => {
         const signals = [names].flat().map((name) => nameOf(name, "a signal"));
         if (signals.length === 0 || signals.length > SIGNALS_MAX) {
           throw invalidStep(`ctx.receive has ${signals.length} names, expected 1 to ${SIGNALS_MAX}`);
         }
-        const until = { signals, ...(timeout !== undefined && endOf(timeout)) };
-        return wait(`receive ${signals.join(", ")}`, until, (entry) =>
-          entry.signal ? { name: entry.signal, value: valueOf(entry), sender: entry.sender ?? "" } : undefined,
-        );
+        const isOptions = typeof given === "object" && !(given instanceof Date);
+        const { timeout, schema }: ReceiveOptions = isOptions ? given : { timeout: given };
+        return receive(signals, timeout === undefined ? {} : endOf(timeout), schema);
       }),
 
-    child: (workflow: Child, input?: unknown) =>
+    reply: (signal, value) =>
       call(() => {
-        const child = nameOf(nameOfChild(workflow), "a child");
-        const childInput = sendable(input, `the input of the child \`${child}\``, withoutSecret);
-        const request = wait(`child ${child}`, { child, childInput }, (entry) => {
-          const { failure, childRunId: runId } = entry;
-          if (!failure) return valueOf(entry);
-          throw new ChildFailed(failure.type, failure.message, { runId, details: detailsOf(failure) });
-        });
-        return { ...request, args: attempt.hasHiddenValues ? "" : describeArguments([input]) };
-      }),
+        if (!signal?.id) throw invalidStep("ctx.reply needs what ctx.receive has returned, or an object with its `id`");
+        return reply(signal.id, value);
+      }, "ctx.reply"),
+
+    child: (workflow: Child, input?: unknown, options?: ChildOptions) => call(() => childRun(workflow, input, options)),
+
+    startChild: (workflow: Child, input?: unknown, options?: ChildOptions) =>
+      attempt.journal.start(() =>
+        allowed({ ...childRun(workflow, input, options), begins: true }, "ctx.startChild"),
+      ) as never,
+
+    patched(given) {
+      try {
+        const name = nameOf(given, "a patch");
+        checkUse(name, undefined, "ctx.patched");
+        return attempt.journal.patched(name);
+      } catch (error) {
+        throw attempt.journal.fail(error as TaskError);
+      }
+    },
+
+    continueWith: (input) =>
+      attempt.journal.continueWith(() => {
+        checkUse("continueWith", undefined, "ctx.continueWith");
+        return inputOf(input, "the input of the next round", "leave it out, and read it inside of a step");
+      }) as Promise<never>,
 
     publish: (given, value) =>
       call(() => {
@@ -178,12 +274,13 @@ function dateOf(entry: Entry): Date {
   return new Date(valueOf(entry) as string);
 }
 
-/** The result of a step. One that has returned nothing has no value. */
-export function resultOf({ value }: Entry): unknown {
-  return typeof value === "string" ? restore(value) : value && decode(value);
+/** The result of a step or a child run. A step that has returned nothing has no value. */
+export function resultOf({ kind, value }: Entry): unknown {
+  return kind === "step" && typeof value === "string" ? restore(value) : value && decode(value);
 }
 
-function recorded(name: string, value: unknown, { mask, isCompat }: Attempt): ReturnType<typeof record> {
+function recorded(name: string, value: unknown, attempt: Attempt): ReturnType<typeof record> {
+  const { mask, isCompat } = attempt;
   try {
     if (!isCompat) return record(value, mask);
     const plain = stringifyJson(value);
@@ -191,24 +288,7 @@ function recorded(name: string, value: unknown, { mask, isCompat }: Attempt): Re
     return { json, hadSecret: json !== plain };
   } catch (error) {
     const message = `the result of the step \`${name}\`: ${messageOf(error)}`;
-    throw new TaskError("InvalidOutput", message, { retryable: false, cause: error });
+    const mistake = new Mistake("InvalidOutput", message, { cause: error });
+    throw attempt.isRepairable ? attempt.journal.fail(mistake) : mistake;
   }
-}
-
-/** The first plain values among the arguments. Instances of classes, such as connections, are left out. */
-function describeArguments(args: readonly unknown[]): string {
-  const values = [...args];
-  const texts: string[] = [];
-  // The loop also visits the values that it adds.
-  for (const value of values) {
-    if (typeof value !== "object" || value === null) {
-      if (typeof value !== "function") texts.push(String(value).slice(0, ARGUMENT_LENGTH_MAX));
-    } else if (Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype) {
-      const room = Math.max(ARGUMENT_PARTS_MAX - values.length, 0);
-      const keys = Array.isArray(value) ? [...value.slice(0, room).keys()] : Object.keys(value).toSorted();
-      // Without calling a getter.
-      for (const key of keys.slice(0, room)) values.push(Object.getOwnPropertyDescriptor(value, key)?.value);
-    }
-  }
-  return texts.join("\0");
 }

@@ -15,10 +15,20 @@ export interface Failed {
   readonly retryAfterMs?: bigint;
 }
 
-export type Kind = "step" | "wait" | "publish";
+/** The name of the publications that answer signals. */
+export const REPLY = "quorus.reply";
 
-/** The end of one call. `journal.proto` explains the fields. */
-export interface Entry {
+export type CallKind = "step" | "wait" | "publish";
+export type Kind = CallKind | "begin" | "cancel" | "patch" | "retry" | "stop";
+
+/** The options of a function that nodes must know. */
+export interface Flags {
+  readonly repairable?: boolean;
+  readonly tidiesUp?: boolean;
+}
+
+/** The end of one call, or what has happened in between. `journal.proto` explains the fields. */
+export interface Entry extends Flags {
   readonly kind: Kind;
   readonly name: string;
   readonly call: number;
@@ -33,6 +43,13 @@ export interface Entry {
   readonly signal?: string;
   readonly sender?: string;
   readonly childRunId?: string;
+  readonly begin?: number;
+  readonly child?: string | undefined;
+  readonly signalId?: string | undefined;
+}
+
+export function endsCall({ kind }: Entry): boolean {
+  return kind === "step" || kind === "wait" || kind === "publish";
 }
 
 export interface Append {
@@ -40,6 +57,7 @@ export interface Append {
   readonly offset: number;
   readonly entries: readonly Entry[];
   readonly bytes: number;
+  readonly poll?: Waits;
 }
 
 /** What ends a wait. */
@@ -51,9 +69,16 @@ export interface Wait {
   readonly childInput?: Encoded;
 }
 
-export interface Suspension {
-  readonly journalLength: number;
+export interface ListedWait {
   /** The entry that will end the wait, without its result. */
   readonly entry: Entry;
   readonly wait: Wait;
 }
+
+export interface Waits {
+  readonly waits: readonly ListedWait[];
+  /** The positions of their BEGIN entries. */
+  readonly children: readonly number[];
+}
+
+export type Suspension = { readonly journalLength: number } & (ListedWait | Waits);

@@ -1,9 +1,12 @@
-import { TaskError } from "../worker/errors.js";
+import { TaskError, type TaskErrorOptions } from "../worker/errors.js";
 import { decode } from "../payload.js";
 import type { Failed } from "./entry.js";
 
 /** Errors that steps have thrown in this process. */
 const thrownBySteps = new WeakSet<object>();
+const BUGS = new Set(["TypeError", "ReferenceError", "RangeError"]);
+/** `fetch` reports a failed connection as a `TypeError`. */
+const LOST_FETCH = /^(fetch failed|terminated)\b/;
 
 /**
  * A step of a durable function has failed. Only `type` and `message` are the same in all attempts, so decide by these.
@@ -15,7 +18,24 @@ export class StepFailed extends TaskError {
   override name = "StepFailed";
 
   static override [Symbol.hasInstance](value: unknown): boolean {
-    return Function.prototype[Symbol.hasInstance].call(this, value) || thrownBySteps.has(value as object);
+    if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;
+    return this !== StepInterrupted && thrownBySteps.has(value as object);
+  }
+}
+
+/** An earlier attempt has begun a step that is `atMostOnce`, and has recorded no end. It may have had its effect. */
+export class StepInterrupted extends StepFailed {
+  override name = "StepInterrupted";
+
+  constructor(message: string) {
+    super("StepInterrupted", message, { retryable: false });
+  }
+}
+
+/** @internal A failure that other code or other settings would repair. It blocks a repairable function. */
+export class Mistake extends TaskError {
+  constructor(type: string, message: string, options: TaskErrorOptions = {}) {
+    super(type, message, { retryable: false, ...options });
   }
 }
 
@@ -34,6 +54,15 @@ export class ChildFailed extends TaskError {
 export function typeOf(error: unknown): string {
   if (!(error instanceof Error)) return "Error";
   return (error.name === "Error" ? error.constructor.name : error.name) || "Error";
+}
+
+/** @internal Whether a repairable function is blocked if it ends with this error. */
+export function blocks(error: unknown): boolean {
+  if (error instanceof Mistake) return true;
+  if (error instanceof StepFailed) return BUGS.has(error.type) && !LOST_FETCH.test(error.message);
+  // `Promise.any` throws the errors of all its branches.
+  if (error instanceof AggregateError && error.errors.length > 0) return error.errors.some(blocks);
+  return !(error instanceof TaskError);
 }
 
 /** @internal Makes what a step has thrown an instance of {@link StepFailed}. An error keeps its class if it can. */
@@ -66,12 +95,12 @@ export function detailsOf({ details }: Failed): unknown {
 
 /** @internal A wrong use of a call. */
 export function invalidStep(message: string): TaskError {
-  return new TaskError("InvalidStep", message, { retryable: false });
+  return new Mistake("InvalidStep", message);
 }
 
 /** @internal */
 export function orderChanged(what: string, retryable = false): TaskError {
   const remedy =
-    "all attempts must make the same calls in the same order. Run the earlier code again, or start a new run";
-  return new TaskError("StepOrderChanged", `${what}; ${remedy}`, { retryable });
+    "all attempts must make the same calls in the same order. Run the earlier code again, or put the change behind ctx.patched";
+  return new Mistake("StepOrderChanged", `${what}; ${remedy}`, { retryable });
 }

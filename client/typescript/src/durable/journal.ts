@@ -9,57 +9,17 @@ import { CancelledError, TaskError } from "../worker/errors.js";
 import { Answer } from "./answer.js";
 import { branch, called, whereabouts } from "./branches.js";
 import type { Checkpointed } from "./checkpointed.js";
-import type { Entry, Failed, Kind, Suspension, Wait } from "./entry.js";
-import { asRecorded, asStepFailed, invalidStep, orderChanged } from "./errors.js";
+import type { Entry } from "./entry.js";
+import { asRecorded, asStepFailed, invalidStep, orderChanged, StepInterrupted } from "./errors.js";
+import { Log } from "./log.js";
 import { Matcher, twinsMessage } from "./matching.js";
-import { ignoredTimer, racingStretch, timerMessage, watchTimers } from "./timers.js";
+import { Interest } from "./races.js";
+import { type Ending, Instead, type Open, type Recorder, type Request } from "./request.js";
+import { ignoredTimer, timerMessage, watchTimers } from "./timers.js";
+import { isAwaited, leftOf, OpenWaits } from "./waits.js";
 
 /** A loop that catches all errors would never end. After so many refused calls, the function gets no more answers. */
 const REFUSALS_MAX = 100;
-
-/** What a journal needs of its attempt. */
-export interface Recorder {
-  /** False if only the results of steps are stored, in the checkpoint. */
-  readonly hasJournal: boolean;
-  /** True if steps have the results and failures of version 0.3.0. */
-  readonly isCompat: boolean;
-  /** How long an entry is held back for a recorded call that does not come. */
-  readonly patienceMs: number;
-  now(): number;
-  /** The error for calls, if the attempt must stop. */
-  stopError(): Error | undefined;
-  /** Resolves when the entries are acknowledged. It is not called again before. */
-  append(offset: number, entries: readonly Entry[]): Promise<void>;
-  failureOf(error: Error & { readonly type: string }): Failed;
-  log(line: string): void;
-}
-
-/** A call as the function makes it. It has either `execute` or `wait`. */
-export interface Request {
-  readonly kind: Kind;
-  readonly name: string;
-  /** Describes the arguments. */
-  readonly args?: string;
-  readonly undo?: string | undefined;
-  readonly execute?: () => Promise<Encoded>;
-  readonly wait?: Wait;
-  /** Returns or throws what the function gets for the entry. */
-  read(entry: Entry): unknown;
-}
-
-export type Ending =
-  | { readonly kind: "returned"; readonly value: unknown }
-  | { readonly kind: "threw"; readonly error: unknown }
-  | ({ readonly kind: "suspended" } & Suspension);
-
-/** A call whose promise is not settled. `entry` has no result. */
-interface Open {
-  readonly request: Request;
-  readonly answer: Answer;
-  readonly entry: Entry;
-  /** Of a wait: when it has entered a race. */
-  race?: { readonly stretch: number; readonly got: number };
-}
 
 /** A call that was executed, and is not in the journal yet. */
 interface Executed {
@@ -75,33 +35,39 @@ export class Journal {
   readonly #recorder: Recorder;
   readonly #older: Checkpointed;
   readonly #matcher: Matcher;
-  readonly #entries: Entry[];
-  /** How many entries earlier attempts have recorded. */
+  readonly #log: Log;
+  readonly #waits: OpenWaits;
+  /** How many ends earlier attempts have recorded. */
   readonly #replayed: number;
-  #acknowledged: number;
+  /** How many ends the function has got. */
   #got = 0;
   /** No call is executed before so many entries are acknowledged: a step may act on a failure that was caught. */
   #barrier = 0;
   #calls = 0;
   #running = 0;
   #refusals = 0;
-  /** Calls whose entries are in the journal. */
+  /** Calls whose ends are in the journal. */
   readonly #takers = new Map<Entry, Open>();
-  /** Calls without an entry that were not executed yet. */
+  /** Calls without an end that were not executed yet. */
   #held: Open[] = [];
+  /** Steps whose BEGIN is not acknowledged. */
+  readonly #beginning: Open[] = [];
   /** In the order of their ends. */
   readonly #executed: Executed[] = [];
   /** Failures that the function has not got, because it has not awaited them. */
   readonly #unseen = new Set<Executed>();
   /** The failure that the function got last. It is recorded if the function goes on. */
   #undecided: Executed | undefined;
-  readonly #recordedErrors = new Set<unknown>();
-  #wait: Open | undefined;
+  readonly #finalErrors = new Set<unknown>();
+  readonly #patches = new Map<string, boolean>();
+  /** Of the STOP: the function has not got it, its next call gets it, or it has got it. */
+  #stop: "recorded" | "due" | "got" | undefined;
   /** Answers that are outside the order of the journal, because the function can't go on. */
   #late: (() => void)[] = [];
   #turn: "due" | "running" | undefined;
-  #isAppending = false;
-  #appendError: Error | undefined;
+  #isWoundUp = false;
+  /** Set while the waits are polled. It is `disturbed` if the function has done something meanwhile. */
+  #polling: "quiet" | "disturbed" | undefined;
   #patience: NodeJS.Timeout | undefined;
   #mistake: TaskError | undefined;
   #ending: Ending | undefined;
@@ -110,23 +76,44 @@ export class Journal {
   constructor(recorder: Recorder, entries: readonly Entry[], older: Checkpointed) {
     this.#recorder = recorder;
     this.#older = older;
-    this.#matcher = new Matcher(entries);
-    this.#entries = [...entries];
-    this.#replayed = this.#acknowledged = entries.length;
+    this.#log = new Log(recorder, entries, () => {
+      if (this.#log.error instanceof TaskError) this.fail(this.#log.error);
+      this.advance();
+    });
+    this.#matcher = new Matcher(this.#log.calls);
+    this.#waits = new OpenWaits(recorder, this.#log);
+    this.#replayed = this.#log.ends.length;
+    if (this.#log.stopAfter !== undefined) this.#stop = "recorded";
   }
 
   get entries(): readonly Entry[] {
-    return this.#entries;
+    return this.#log.all;
   }
 
   /** True if this attempt or an earlier one has made a call. */
   get isUsed(): boolean {
-    return this.#calls + this.#replayed + this.#older.length > 0;
+    return this.#calls + this.#log.all.length + this.#older.length > 0;
   }
 
-  /** True for the error of a step that all later attempts get, too. */
-  isRecorded(error: unknown): boolean {
-    return this.#recordedErrors.has(error);
+  /** True until the function has got all recorded ends, and has made all calls that have only a BEGIN. */
+  get isReplaying(): boolean {
+    if (this.#isWoundUp) return false;
+    return this.#got < this.#replayed || this.#stop === "recorded" || !this.#matcher.hasCaughtUp(this.#replayed);
+  }
+
+  /** True if the step was cancelled, and this attempt tidies up. */
+  get isStopped(): boolean {
+    return this.#stop !== undefined;
+  }
+
+  /** The first recorded call that the function has not made. */
+  get missed(): string | undefined {
+    return this.#older.missedAfter(this.#calls) ?? this.#matcher.missed?.name;
+  }
+
+  /** True for the error of a step that no later attempt calls again. */
+  isFinal(error: unknown): boolean {
+    return this.#finalErrors.has(error);
   }
 
   /** Runs the function. Resolves when it has ended or waits, no step runs, and all entries are acknowledged. */
@@ -145,12 +132,11 @@ export class Journal {
 
   /** Only the first end counts. */
   end(ending: Ending): void {
-    if (this.#ending) return;
+    if (this.#isSuspended() || this.#ending) return;
     this.#ending = ending;
-    if (ending.kind === "returned" && !this.#refusal()) {
+    if (ending.kind !== "threw" && !this.#refusal()) {
       this.#recordFailure();
-      const missed = this.#older.missedAfter(this.#calls) ?? this.#matcher.missed?.name;
-      const what = `the function returned before step ${this.#calls + 1}`;
+      const [missed, what] = [this.missed, `the function ${ending.kind} before step ${this.#calls + 1}`];
       if (missed) this.#mistake = orderChanged(`${what}, but an earlier attempt recorded \`${missed}\` there`);
     }
     this.advance();
@@ -158,21 +144,49 @@ export class Journal {
 
   /** `describe` may throw a `TaskError`. The attempt then fails with it, even if the function catches it. */
   call(describe: () => Request): Promise<unknown> {
-    const answer = new Answer();
-    if (this.#ending?.kind === "suspended") return answer;
-    let refusal = this.#refusal() ?? (this.#ending && ended());
-    try {
-      if (!refusal) this.#open(describe(), answer);
-    } catch (error) {
-      refusal = this.fail(error instanceof TaskError ? error : invalidStep(String(error)));
+    return this.#ask((answer) => void this.#open(describe(), answer));
+  }
+
+  /** Like {@link call}, for a child run that the function may cancel. */
+  start(describe: () => Request): Promise<unknown> & { cancel(): void } {
+    let open: Open | undefined;
+    const cancel = () => {
+      if (!open || this.#isSuspended() || this.#ending || this.#refusal()) return;
+      this.#recordFailure();
+      this.#waits.cancelChild(open);
+      this.advance();
+    };
+    const answer = this.#ask((given) => void (open = this.#open(describe(), given)));
+    if (open) answer.whenAwaited(() => this.#interestChanged(open!, false));
+    return Object.assign(answer, { cancel });
+  }
+
+  /** Ends the round. The promise settles only if that is refused. */
+  continueWith(describe: () => Encoded): Promise<unknown> {
+    return this.#ask((answer) => {
+      if (this.#stop) this.#refuseOften(answer, cancelled());
+      else this.end({ kind: "continued", input: describe() });
+    });
+  }
+
+  patched(name: string): boolean {
+    if (whereabouts(this).path !== "") {
+      const remedy = "Ask before the branches begin, and pass the answer to them";
+      throw this.fail(invalidStep(`a branch asks for the patch \`${name}\`, but only the main one may. ${remedy}`));
     }
-    if (refusal && ++this.#refusals <= REFUSALS_MAX) this.#refuse(answer, refusal);
-    else if (refusal) this.end({ kind: "threw", error: refusal });
-    this.#resetPatience();
-    // The code around this call must block before the task is suspended.
-    if (!this.#turn && this.#held.at(-1)?.request.wait) this.#inTurn(() => {});
-    this.advance();
-    return answer;
+    const known = this.#patches.get(name);
+    if (known !== undefined) return known;
+    const mayRecord = !this.#isSuspended() && !this.#ending && !this.#refusal();
+    if (mayRecord) this.#recordFailure();
+    const after = this.#log.patches.get(name);
+    const isPast = this.isReplaying || this.#older.missedAfter(this.#calls) !== undefined;
+    const isPatched = after === undefined ? mayRecord && !isPast : this.#got >= after;
+    this.#patches.set(name, isPatched);
+    if (isPatched && after === undefined) {
+      this.#barrier = this.#log.add(this.#log.marker("patch", name, { after: this.#got }));
+      this.advance();
+    }
+    return isPatched;
   }
 
   /** The attempt fails with the first such mistake, which is returned. */
@@ -185,11 +199,13 @@ export class Journal {
     const refusal = this.#refusal();
     if (refusal || this.#ending) this.#windUp(refusal);
     this.#executeHeld();
+    if (!this.#turn && !refusal && !this.#ending) this.#waits.startChildren(this.#hasOpenSteps());
     this.#record();
     if (this.#turn) return;
-    if (this.#got < this.#replayed && !this.#isNextDue()) this.#rematch(false);
-    if (this.#late.length > 0 || this.#isNextDue() || this.#isFailureDue()) this.#inTurn(() => this.#handOver());
-    else if (this.#got < this.#replayed) this.#awaitRecordedCalls();
+    if (this.isReplaying && !this.#isNextDue() && this.#rematch(false)) return this.advance();
+    const isDue = this.#late.length > 0 || this.#isStopDue() || this.#isNextDue() || this.#isFailureDue();
+    if (isDue) this.#inTurn(() => this.#handOver());
+    else if (this.isReplaying) this.#awaitRecordedCalls();
     else this.#finishIfIdle();
   }
 
@@ -197,56 +213,120 @@ export class Journal {
     return this.#mistake ?? this.#recorder.stopError();
   }
 
-  #open(request: Request, answer: Answer): void {
+  /** For all that the function does. That has no effect after a suspension, so it must also end the polling. */
+  #isSuspended(): boolean {
+    if (this.#polling) this.#polling = "disturbed";
+    return this.#polling !== undefined || this.#ending?.kind === "suspended";
+  }
+
+  #hasOpenSteps(): boolean {
+    return this.#running + this.#beginning.length + this.#executed.length + this.#takers.size > 0;
+  }
+
+  #ask(act: (answer: Answer) => void, answer = new Answer()): Answer {
+    if (this.#isSuspended()) return answer;
+    let refusal = this.#refusal() ?? (this.#ending && ended());
+    try {
+      if (!refusal) act(answer);
+    } catch (error) {
+      refusal = this.fail(asMistake(error));
+    }
+    if (refusal) this.#refuseOften(answer, refusal);
+    this.#resetPatience();
+    // The code around this call must block before the task is suspended.
+    if (!this.#turn && answer.interest) this.#inTurn(() => {});
+    this.advance();
+    return answer;
+  }
+
+  #open(request: Request, answer: Answer): Open {
     this.#recordFailure();
-    const { kind, name, undo, args = "" } = request;
+    const { kind, name, undo, signalId, reason, wait, args = "" } = request;
     const [number, after, startedMs] = [++this.#calls, this.#got, this.#recorder.now()];
     const { previous, follows, path } = whereabouts(this);
     called({ journal: this, number }, answer);
-    const isLoose = this.#turn !== "running";
+    const place = { isLoose: this.#turn !== "running", previous: previous?.number ?? 0, follows, path, args };
     const value = this.#older.match(number, name);
-    const made = { kind, name, number, after, isLoose, previous: previous?.number ?? 0, follows, path, args };
+    const made = { kind, name, number, after, signals: wait?.signals, reason, ...place };
     const { entry: recorded, fingerprint, isTwin } = this.#matcher.match(made);
     if (isTwin) this.#recorder.log(twinsMessage(name));
-    const entry = { kind, name, call: number, after, fingerprint, undo, startedMs, endedMs: startedMs };
-    const open = { request, answer, entry };
-    if (request.wait && !recorded) answer.onTaken = () => this.#noteRace(open);
-    if (value !== undefined) this.#answer(open, { ...entry, value });
-    else if (recorded) this.#takers.set(recorded, open);
-    else this.#held.push(open);
+    const times = { startedMs, endedMs: startedMs };
+    const entry = { kind, name, call: number, after, fingerprint, undo, signalId, ...times, ...this.#recorder.flags };
+    const open: Open = { request, answer, number, entry };
+    if (wait) this.#follow(open);
+    if (value !== undefined) {
+      this.#answer(open, { ...entry, value });
+    } else if (!this.#take(open, recorded)) {
+      const isCancelled = this.#stop === "due" || (this.#stop === "got" && wait);
+      if (this.#stop === "due") this.#stop = "got";
+      if (isCancelled) this.#refuseOften(answer, cancelled());
+      else this.#held.push(open);
+    }
+    return open;
   }
 
-  #noteRace(open: Open): void {
-    const stretch = racingStretch();
-    if (stretch !== undefined) open.race = { stretch, got: this.#got };
+  /** Gives a call its recorded entry. Returns true if that is its end. */
+  #take(open: Open, recorded: Entry | undefined): boolean {
+    if (recorded?.kind !== "begin") return recorded !== undefined && Boolean(this.#takers.set(recorded, open));
+    const { name, call, after, fingerprint, begin } = recorded;
+    open.begun = recorded;
+    open.entry = { ...open.entry, name, call, after, fingerprint, begin };
+    return false;
   }
 
-  /** Fails if a timer was meant to end the wait. One that may have another purpose is only logged. */
-  #checkTimers({ entry, request, race }: Open): void {
+  #follow(open: Open): void {
+    const interest = (open.answer.interest ??= new Interest());
+    interest.onChange = (isLost) => this.#interestChanged(open, isLost);
+    interest.onRace = (stretch) => (open.race = { stretch, got: this.#got });
+    this.#waits.made(open);
+  }
+
+  #interestChanged(open: Open, isLost: boolean): void {
+    if (this.#isSuspended()) return;
+    this.#waits.interestChanged(open, isLost);
+    if (!isLost && !this.#turn) this.#inTurn(() => {});
+  }
+
+  /** Fails if a timer was meant to end a wait. One that may have another purpose is only logged. */
+  #checkTimers(awaited: readonly Open[]): void {
     // An entry that the function has got since then may have won the race.
-    const racedIn = race?.got === this.#got ? race.stretch : undefined;
-    const timer = ignoredTimer(this, request.wait ?? {}, this.#recorder.now(), racedIn);
-    if (timer?.isRival) this.fail(invalidStep(timerMessage(entry.name, timer.ms)));
-    else if (timer) this.#recorder.log(timerMessage(entry.name, timer.ms));
+    const racedIn = awaited.flatMap(({ race }) => (race?.got === this.#got ? race.stretch : []));
+    const waitMs = Math.min(...awaited.map((open) => leftOf(this.#waits.waitOf(open), this.#recorder.now())));
+    const timer = ignoredTimer(this, waitMs, racedIn);
+    if (timer?.isRival) this.fail(invalidStep(timerMessage(awaited[0]!.entry.name, timer.ms)));
+    else if (timer) this.#recorder.log(timerMessage(awaited[0]!.entry.name, timer.ms));
   }
 
   #executeHeld(): void {
     // A step may make this method run again.
-    while (this.#got >= this.#replayed && this.#acknowledged >= this.#barrier && !this.#mistake) {
+    while (!this.#mistake && this.#log.acknowledged >= (this.#beginning[0]?.entry.begin ?? Infinity)) {
+      this.#begin(this.#beginning.shift()!);
+    }
+    while (!this.isReplaying && this.#log.acknowledged >= this.#barrier && !this.#mistake) {
       const open = this.#held.shift();
       if (!open) return;
-      const { execute, name } = open.request;
-      if (execute) {
-        branch(undefined, () => void this.#execute(open, execute));
-      } else if (this.#wait && !this.#ending) {
-        const what = `\`${name}\` begins while \`${this.#wait.entry.name}\` is open`;
-        const remedy = "Use ctx.receive with several names and a timeout, or a child workflow with for_each";
-        this.#refuse(open.answer, this.fail(invalidStep(`${what}, but a function has one wait at a time. ${remedy}`)));
+      try {
+        if (!open.begun) open.request.check?.();
+        if (!this.#recorder.onlyReplays) this.#begin(open);
+      } catch (error) {
+        this.#refuse(open.answer, this.fail(asMistake(error)));
         this.#windUp(this.#mistake);
-      } else {
-        this.#wait = open;
       }
     }
+  }
+
+  #begin(open: Open): void {
+    const { execute, begins, atMostOnce, name } = open.request;
+    if (!execute) return this.#ending && !begins ? undefined : this.#waits.add(open);
+    if (begins && !open.entry.begin) {
+      this.#log.begin(open);
+      return void this.#beginning.push(open);
+    }
+    const interrupted = () => {
+      const what = `an earlier attempt has begun the step \`${name}\`, which is called at most once`;
+      return Promise.reject(new StepInterrupted(`${what}. Find out whether it had its effect`));
+    };
+    branch(undefined, () => void this.#execute(open, atMostOnce && open.begun ? interrupted : execute));
   }
 
   async #execute(open: Open, execute: () => Promise<Encoded>): Promise<void> {
@@ -261,6 +341,7 @@ export class Journal {
       const entry = { ...open.entry, undo: undefined, failure: this.#recorder.failureOf(original) };
       const error = isCompat ? thrown : asRecorded(original, entry.failure);
       const failed = { open, entry: { ...entry, endedMs: this.#recorder.now() }, error };
+      if (open.request.atMostOnce) this.#finalErrors.add(error);
       this.#unseen.add(failed);
       open.answer.whenAwaited(() => {
         this.#unseen.delete(failed);
@@ -277,48 +358,40 @@ export class Journal {
     if (!this.#turn && this.#executed.length > 0) this.#recordFailure();
     while (this.#executed[0] && !this.#executed[0].entry.failure && !this.#undecided) {
       const { open, entry } = this.#executed.shift()!;
-      this.#entries.push(entry);
+      this.#log.add(entry);
       this.#takers.set(entry, open);
     }
-    const [offset, length] = [this.#acknowledged, this.#entries.length];
-    if (this.#isAppending || offset === length) return;
-    if (this.#appendError) {
-      this.#got = this.#acknowledged = length;
-      for (const { answer } of this.#takers.values()) this.#refuse(answer, this.#appendError);
-      return this.#takers.clear();
-    }
-    this.#isAppending = true;
-    branch(undefined, () => void this.#append(offset, length));
-  }
-
-  async #append(offset: number, length: number): Promise<void> {
-    try {
-      await this.#recorder.append(offset, this.#entries.slice(offset, length));
-      this.#acknowledged = length;
-    } catch (error) {
-      this.#appendError = error instanceof TaskError ? this.fail(error) : (error as Error);
-    }
-    this.#isAppending = false;
-    this.advance();
+    const { error, isAcknowledged, ends } = this.#log;
+    if (!error || isAcknowledged) return this.#log.flush();
+    this.#log.acknowledge();
+    this.#got = ends.length;
+    const refused = [...this.#takers.values(), ...this.#beginning.splice(0)];
+    for (const { answer } of refused) this.#refuse(answer, this.#mistake ?? error);
+    this.#takers.clear();
   }
 
   #recordFailure(): void {
     const failed = this.#undecided;
     this.#undecided = undefined;
     if (!failed || !this.#recorder.hasJournal) return;
-    this.#recordedErrors.add(failed.error);
-    this.#got = this.#barrier = this.#entries.push(failed.entry);
+    this.#finalErrors.add(failed.error);
+    this.#barrier = this.#log.add(failed.entry);
+    this.#got = this.#log.ends.length;
+  }
+
+  #isStopDue(): boolean {
+    return this.#stop === "recorded" && this.#got === this.#log.stopAfter && !this.#isWoundUp;
   }
 
   #isNextDue(): boolean {
-    const next = this.#entries[this.#got];
-    if (!next || this.#got >= this.#acknowledged || !this.#takers.has(next)) return false;
+    const next = this.#log.ends[this.#got];
+    if (!next || this.#got >= this.#log.acknowledgedEnds || !this.#takers.has(next)) return false;
     return this.#got >= this.#replayed || this.#matcher.hasCaughtUp(this.#got);
   }
 
   #isFailureDue(): boolean {
-    const { length } = this.#entries;
-    return this.#executed[0]?.entry.failure !== undefined && this.#got === length && this.#acknowledged === length;
+    const { ends, isAcknowledged } = this.#log;
+    return this.#executed[0]?.entry.failure !== undefined && this.#got === ends.length && isAcknowledged;
   }
 
   #inTurn(act: () => void): void {
@@ -338,8 +411,11 @@ export class Journal {
     this.#resetPatience();
     if (this.#late.length > 0) {
       for (const settle of this.#late.splice(0)) settle();
+    } else if (this.#isStopDue()) {
+      this.#stop = this.#held.some(isAwaited) ? "got" : "due";
+      for (const { answer } of this.#held.splice(0)) answer.reject(cancelled());
     } else if (this.#isNextDue()) {
-      const entry = this.#entries[this.#got++]!;
+      const entry = this.#log.ends[this.#got++]!;
       this.#answer(this.#takers.get(entry)!, entry);
       this.#takers.delete(entry);
     } else if (this.#isFailureDue()) {
@@ -350,12 +426,24 @@ export class Journal {
     }
   }
 
-  #answer({ request, answer }: Open, entry: Entry): void {
+  #answer(open: Open, entry: Entry): void {
+    const { request, answer } = open;
+    if (request.wait) this.#waits.ended(open);
     try {
-      answer.resolve(request.read(entry));
+      const got = request.read(entry, entry.begin ? this.#log.all[entry.begin - 1] : undefined);
+      if (!(got instanceof Instead)) return answer.resolve(got);
+      branch({ journal: this, number: open.number }, () => {
+        void this.call(() => got.first);
+        this.#ask(() => void this.#open(got.second, answer), answer);
+      });
     } catch (error) {
       answer.reject(error);
     }
+  }
+
+  #refuseOften(answer: Answer, error: Error): void {
+    if (++this.#refusals <= REFUSALS_MAX) this.#refuse(answer, error);
+    else this.end({ kind: "threw", error });
   }
 
   #refuse(answer: Answer, error: Error): void {
@@ -365,32 +453,34 @@ export class Journal {
 
   /** The function has ended or must stop, so the order no longer matters. Its branches get their answers, and can end. */
   #windUp(refusal: Error | undefined): void {
-    if (this.#ending?.kind === "suspended") return;
+    if (this.#polling || this.#ending?.kind === "suspended") return;
+    this.#isWoundUp = true;
     // The function has acted on this failure, but has not made another call.
     this.#undecided = undefined;
     for (; this.#got < this.#replayed; this.#got++) {
-      const entry = this.#entries[this.#got]!;
+      const entry = this.#log.ends[this.#got]!;
       const open = this.#takers.get(entry);
       this.#takers.delete(entry);
       if (open && refusal) this.#refuse(open.answer, refusal);
       else if (open) this.#late.push(() => this.#answer(open, entry));
     }
     // A step that the function has called without awaiting it is still executed.
-    if (!refusal && this.#ending?.kind === "returned") return;
-    this.wasInterrupted ||= refusal !== undefined && this.#held.length > 0;
-    for (const { answer } of this.#held.splice(0)) this.#refuse(answer, refusal ?? ended());
-    if (this.#wait && refusal) this.#refuse(this.#wait.answer, refusal);
-    this.#wait = undefined;
+    if (!refusal && this.#ending?.kind !== "threw") return;
+    const refused = [...this.#held.splice(0), ...(refusal ? this.#beginning.splice(0) : [])];
+    this.wasInterrupted ||= refusal !== undefined && refused.length > 0;
+    for (const { answer } of refused) this.#refuse(answer, refusal ?? ended());
+    for (const { answer } of this.#waits.drop()) if (refusal) this.#refuse(answer, refusal);
   }
 
+  /** Returns true if a call has got an entry. */
   #rematch(isOverdue: boolean): boolean {
-    const { length } = this.#held;
+    let isFound = false;
     this.#held = this.#held.filter((open) => {
-      const entry = this.#matcher.rematch(open.entry.call, this.#got, isOverdue);
-      if (entry) this.#takers.set(entry, open);
-      return !entry;
+      const entry = open.begun ? undefined : this.#matcher.rematch(open.number, this.#got, isOverdue);
+      isFound ||= entry !== undefined;
+      return !this.#take(open, entry);
     });
-    return this.#held.length < length;
+    return isFound;
   }
 
   #awaitRecordedCalls(): void {
@@ -398,8 +488,8 @@ export class Journal {
     if (this.#patience || this.#takers.size + this.#held.length === 0) return;
     this.#patience = setTimeout(() => {
       this.#patience = undefined;
-      const next = this.#entries[this.#got];
-      if (next && this.#got < this.#replayed && !this.#rematch(true)) {
+      const next = this.#got < this.#replayed ? this.#log.ends[this.#got] : this.#matcher.missed;
+      if (next && this.isReplaying && !this.#rematch(true)) {
         // The branch of this call may only be slow, so another attempt may succeed.
         const what = `an earlier attempt recorded \`${next.name}\`, but the function has not called it again`;
         if (this.#takers.has(next)) this.#matcher.waive(this.#got);
@@ -416,18 +506,8 @@ export class Journal {
 
   #finishIfIdle(): void {
     const finish = this.#finish;
-    if (!finish || this.#running > 0 || this.#isAppending || this.#executed.length > 0) return;
-    if (!this.#ending && this.#wait) {
-      if (this.#undecided) {
-        this.#recordFailure();
-        return this.advance();
-      }
-      this.#checkTimers(this.#wait);
-      if (this.#mistake) return this.end({ kind: "threw", error: this.#mistake });
-      const { entry, request } = this.#wait;
-      this.#ending = { kind: "suspended", journalLength: this.#entries.length, entry, wait: request.wait ?? {} };
-    }
-    if (!this.#ending) return;
+    if (!finish || this.#polling || this.#running > 0 || this.#log.isAppending || this.#executed.length > 0) return;
+    if (!this.#ending) return this.#suspend();
     this.#finish = undefined;
     this.#resetPatience();
     for (const { entry } of this.#unseen) {
@@ -435,8 +515,44 @@ export class Journal {
     }
     finish(this.#mistake ? { kind: "threw", error: this.#mistake } : this.#ending);
   }
+
+  #suspend(): void {
+    const awaited = this.#waits.awaited;
+    if (awaited.length === 0 && !this.#recorder.onlyReplays) return;
+    this.#recordFailure();
+    this.#waits.startTimes(awaited);
+    if (!this.#log.isAcknowledged) return this.advance();
+    if (awaited.length > 0) this.#checkTimers(awaited);
+    if (this.#mistake) return this.end({ kind: "threw", error: this.#mistake });
+    const list = () => (this.#polling === "disturbed" ? undefined : this.#waits.poll(awaited));
+    const polled = branch(undefined, () => this.#recorder.poll?.(this.#log.all.length, list));
+    if (!polled) return this.#endPolling(awaited, []);
+    this.#polling = "quiet";
+    branch(undefined, () => void polled.then((entries) => this.#endPolling(awaited, entries)));
+  }
+
+  #endPolling(awaited: readonly Open[], entries: readonly Entry[]): void {
+    const over = this.#polling === "quiet" ? this.#waits.endedBy(entries, awaited) : [];
+    this.#polling = undefined;
+    if (over.length === 0) this.#ending = { kind: "suspended", ...this.#waits.suspension(awaited) };
+    for (const [index, open] of over.entries()) {
+      this.#log.add(entries[index]!);
+      this.#takers.set(entries[index]!, open);
+      this.#waits.ended(open);
+    }
+    this.#log.acknowledge();
+    this.advance();
+  }
+}
+
+function asMistake(error: unknown): TaskError {
+  return error instanceof TaskError ? error : invalidStep(String(error));
 }
 
 function ended(): Error {
   return new CancelledError({ message: "the function of the task has ended" });
+}
+
+function cancelled(): Error {
+  return new CancelledError({ message: "the step was cancelled" });
 }

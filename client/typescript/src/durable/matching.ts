@@ -6,14 +6,17 @@
 // with the same place are *twins* if one is loose. Nothing tells twins apart, so they never get an entry.
 
 import { createHash } from "node:crypto";
-import { TaskError } from "../worker/errors.js";
-import type { Entry, Kind } from "./entry.js";
-import { orderChanged } from "./errors.js";
+import type { CallKind, Entry } from "./entry.js";
+import { Mistake, orderChanged } from "./errors.js";
 
 /** What is known of a call when it is made. */
 export interface Made {
-  readonly kind: Kind;
+  readonly kind: CallKind;
   readonly name: string;
+  /** Of a `receive`. */
+  readonly signals?: readonly string[] | undefined;
+  /** Why the library makes this call, if the function has not. */
+  readonly reason?: string | undefined;
   readonly number: number;
   readonly after: number;
   readonly isLoose: boolean;
@@ -73,6 +76,7 @@ export class Matcher {
   /** Names whose places have turned out to differ from the recorded ones. */
   readonly #moved = new Set<string>();
 
+  /** `entries` has one for each recorded call: its end, or else its BEGIN. */
   constructor(entries: readonly Entry[]) {
     const all = entries.map((entry) => ({ entry, mark: markOf(entry.fingerprint), isTaken: false }));
     this.#all = all.toSorted(({ entry: a }, { entry: b }) => a.after - b.after || a.call - b.call);
@@ -158,7 +162,7 @@ export class Matcher {
     const there = this.#byPlace.get(mark.place) ?? [];
     const own = there.find((recorded) => recorded.mark?.ordinal === mark.ordinal);
     if (own?.isTaken || there.some((recorded) => mark.isTwin || recorded.mark?.isTwin)) {
-      throw new TaskError("StepOrderChanged", twinsMessage(name), { retryable: false });
+      throw new Mistake("StepOrderChanged", twinsMessage(name));
     }
     return own;
   }
@@ -168,11 +172,12 @@ export class Matcher {
     const candidates = keys.flatMap((key) => this.#byOrder.get(key) ?? []);
     const there = candidates.find(({ entry, isTaken }) => !isTaken || entry.name === call.name);
     if (!there) return undefined;
-    const { kind, name } = there.entry;
-    if (kind !== call.kind || name !== call.name) {
+    const { name, signal } = there.entry;
+    if (!isSameCall(call, there.entry)) {
       if (call.isLoose && there.mark) return undefined;
-      const what = `${call.kind} ${call.number} is \`${call.name}\``;
-      throw orderChanged(`${what}, but an earlier attempt recorded \`${name}\` there`);
+      const what = call.reason ?? `${call.kind} ${call.number} is \`${call.name}\``;
+      const got = signal ? ` with the signal \`${signal}\`` : "";
+      throw orderChanged(`${what}, but an earlier attempt recorded \`${name}\`${got} there`);
     }
     // Arguments may change between attempts. But those of another entry show that the calls have changed their order.
     const hasOtherArgs = there.mark !== undefined && there.mark.args !== call.mark.args;
@@ -193,6 +198,11 @@ export function asEncrypted(fingerprint: string): string {
   return fingerprint.replace(/^540/, "541");
 }
 
+/** The same for the BEGIN of a call and its end. */
+export function identityOf({ name, call, fingerprint }: Entry): string {
+  return `${call} ${asEncrypted(fingerprint)} ${name}`;
+}
+
 export function isEncrypted(fingerprint: string): boolean {
   return fingerprint.startsWith("541") && FINGERPRINT.test(fingerprint);
 }
@@ -207,7 +217,14 @@ export function twinsMessage(name: string): string {
 function fits(call: Call, { entry, mark, isTaken }: Recorded): boolean {
   const paths = [call.mark.path, mark?.path ?? NO_PATH];
   const isOtherBranch = paths[0] !== paths[1] && !paths.includes(NO_PATH);
-  return !isTaken && entry.kind === call.kind && entry.name === call.name && !isOtherBranch;
+  return !isTaken && isSameCall(call, entry) && !isOtherBranch;
+}
+
+/** A BEGIN does not say which kind of call it begins. */
+function isSameCall(call: Call, { kind, name, signal }: Entry): boolean {
+  if (kind !== call.kind && (kind !== "begin" || call.kind === "publish")) return false;
+  if (name === call.name) return true;
+  return call.signals !== undefined && name.startsWith("receive ") && (!signal || call.signals.includes(signal));
 }
 
 /** What finds a call without its place: its position in its turn, and the call that it follows at once. */

@@ -5,7 +5,6 @@
 
 import { createHook } from "node:async_hooks";
 import { callSites, running } from "./branches.js";
-import type { Wait } from "./entry.js";
 
 const TIMERS_MAX = 100;
 const FRAMES_MAX = 16;
@@ -47,29 +46,21 @@ export function watchTimers(journal: object): void {
   started.set(journal, []);
 }
 
-/** The running stretch of code, if `Promise.race` or `any` has called the getter of a promise that calls this. */
-export function racingStretch(): number | undefined {
-  const isRace = (site: NodeJS.CallSite) => !site.getFileName() && /^(race|any)$/.test(site.getFunctionName() ?? "");
-  return callSites(FRAMES_MAX).some(isRace) ? running().stretch : undefined;
-}
-
-/** A pending timer that is shorter than the wait. `racedIn` is the stretch in which the wait has entered a race. */
+/** A pending timer that is shorter than the wait. `racedIn` has the stretches in which open waits have entered a race. */
 export function ignoredTimer(
   journal: object,
-  wait: Wait,
-  nowMs: number,
-  racedIn: number | undefined,
+  waitMs: number,
+  racedIn: readonly number[],
 ): { ms: number; isRival: boolean } | undefined {
-  const waitMs = wait.forMs ?? (wait.untilMs ?? Infinity) - nowMs;
   const pending = (started.get(journal) ?? [])
     .filter(({ timeout: { _destroyed: hasEnded }, ms }) => hasEnded === false && ms < waitMs)
-    .map(({ ms, stretch, isForPromise }) => ({ ms, isRival: isForPromise && stretch === racedIn }));
+    .map(({ ms, stretch, isForPromise }) => ({ ms, isRival: isForPromise && racedIn.includes(stretch) }));
   return pending.find(({ isRival }) => isRival) ?? pending[0];
 }
 
 export function timerMessage(name: string, ms: number): string {
   return (
     `a timer of ${ms} ms can't end the wait \`${name}\`, because the attempt ends first. ` +
-    "To limit a wait, use ctx.receive(names, timeout), or the `timeout` of the child's workflow"
+    "To limit a wait, use ctx.receive(names, timeout), or a race with ctx.wait"
   );
 }

@@ -9,6 +9,7 @@ import { Vault } from "./vault.js";
 
 const FILE_BYTES_MAX = 64 * 1024;
 const FILE_NAME = /^[\w-][\w.-]*$/;
+const MARKER = /\{\{quorus\.secret:([^{}]*)\}\}/g;
 const VARIABLE = /^QUORUS_SECRET_\w+$/;
 
 /** Where a worker finds secrets, beside the variables `QUORUS_SECRET_<NAME>` and Vault. */
@@ -96,9 +97,14 @@ export class Secrets {
   }
 }
 
+/** The names of the secrets that have a marker in a JSON text. */
+export function secretsIn(json: string): string[] {
+  return [...new Set(Array.from(json.matchAll(MARKER), ([, name]) => name!))];
+}
+
 /** Replaces the markers of these secrets in a JSON text. Markers of other names are plain text. */
 export function insertSecrets(json: string, values: ReadonlyMap<string, string>): string {
-  return json.replace(/\{\{quorus\.secret:([^{}]*)\}\}/g, (marker, name: string) => {
+  return json.replace(MARKER, (marker, name: string) => {
     const value = values.get(name);
     return value === undefined ? marker : JSON.stringify(value).slice(1, -1);
   });

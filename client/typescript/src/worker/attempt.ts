@@ -1,18 +1,16 @@
 import { setMaxListeners } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
-import { format } from "node:util";
-import { callsOf, MIXED, resultOf } from "../durable/calls.js";
 import { Checkpointed } from "../durable/checkpointed.js";
-import type { Entry, Failed } from "../durable/entry.js";
-import { invalidStep } from "../durable/errors.js";
-import { Journal, type Recorder } from "../durable/journal.js";
+import { type Entry, type Failed, type Flags, REPLY } from "../durable/entry.js";
+import { Mistake } from "../durable/errors.js";
+import { Journal } from "../durable/journal.js";
 import { asEncrypted, isEncrypted } from "../durable/matching.js";
+import { Poller } from "../durable/polling.js";
+import type { Recorder } from "../durable/request.js";
 import { NOTHING } from "../durable/results.js";
 import type { Encryption } from "../encryption.js";
 import { messageOf } from "../errors.js";
 import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX } from "../payload.js";
 import { Mask } from "../secrets/mask.js";
-import type { Context } from "./context.js";
 import { type Cancellation, CancelledError, TaskError } from "./errors.js";
 import { type Assignment, isAppend, type Report, type Stored, type Usage } from "./protocol.js";
 import type { Task } from "./task.js";
@@ -27,6 +25,8 @@ const ENTRY_BYTES = 600;
 const UNIT = /^[!-~]{1,200}$/;
 /** A loop may report progress in each turn. More than this would only keep the lease thread busy. */
 const PROGRESS_EVERY_MS = 10;
+/** The first format that has blocked functions, several waits and rounds. */
+const FORMAT_OF_BEGINS = 6;
 const NO_SECRETS = new Mask([]);
 
 /** What an attempt needs of its worker. */
@@ -34,6 +34,9 @@ export interface Host {
   readonly encryption: Encryption | undefined;
   /** True if the worker was told to stop. */
   readonly isStopping: boolean;
+  /** True if a node answers polls. */
+  readonly answersPolls?: boolean;
+  readonly onlyReplays?: boolean;
   now(): number;
   report(report: Report): void;
   /** Handles the notices of the lease thread that wait for the event loop. */
@@ -61,8 +64,11 @@ export class Attempt implements Recorder {
   older = new Checkpointed();
   hasOwnCheckpoint = false;
   isCompat = false;
+  flags: Flags = {};
   usage: Usage | undefined;
   readonly #host: Host;
+  readonly #startedAt = performance.now();
+  #poller: Poller | undefined;
   #cancellation: Cancellation | undefined;
   #aborter: AbortController | undefined;
   #journal: Journal | undefined;
@@ -107,6 +113,18 @@ export class Attempt implements Recorder {
     return this.task.hasJournal && !this.isCompat;
   }
 
+  get hasBegins(): boolean {
+    return this.hasJournal && this.task.format >= FORMAT_OF_BEGINS;
+  }
+
+  get isRepairable(): boolean {
+    return this.flags.repairable === true;
+  }
+
+  get onlyReplays(): boolean {
+    return this.#host.onlyReplays === true;
+  }
+
   get hasHiddenValues(): boolean {
     return this.task.secrets.length > 0 || this.#host.encryption !== undefined;
   }
@@ -122,26 +140,48 @@ export class Attempt implements Recorder {
     return pending === undefined || isAppend(pending) ? this.#committed : pending;
   }
 
-  /** Decrypts what earlier attempts have stored. */
-  restore(wantsStepCompat: boolean): void {
-    const { checkpoint, journal, undo } = this.task;
+  /** Decides which rules apply. That must be known before the input is read. */
+  adopt({ repairable = false, tidyUp = false }: Task<never>, wantsStepCompat: boolean): void {
+    const { journal, undo } = this.task;
     // The order of a journal depends on recorded failures. So the steps of 0.3.0 are kept in the checkpoint, and a
     // function that has a journal goes on as it began.
     this.isCompat = wantsStepCompat && journal.length + undo.length === 0;
+    if (!this.hasBegins) return;
+    this.flags = { repairable: repairable || journal.some((entry) => entry.repairable), tidiesUp: tidyUp };
+  }
+
+  /** Decrypts what earlier attempts have stored. */
+  restore(): void {
+    const { checkpoint, journal, undo } = this.task;
     if (!this.#host.encryption && [...journal, ...undo].some(({ fingerprint }) => isEncrypted(fingerprint))) {
       throw new Error("the journal is encrypted, and this worker has no keys");
     }
-    const decrypt = (value: Encoded | undefined) => value && (this.#host.encryption?.decrypt(value) ?? value);
-    const decryptEntry = ({ value, failure, ...entry }: Entry): Entry => ({
-      ...entry,
-      value: decrypt(value),
-      failure: failure && { ...failure, details: decrypt(failure.details) },
-    });
-    this.lastCheckpoint = decrypt(checkpoint);
+    this.lastCheckpoint = this.#decrypt(checkpoint);
     if (this.lastCheckpoint) this.older = new Checkpointed(decode(this.lastCheckpoint));
     this.hasOwnCheckpoint = this.older.isForeign;
-    this.undo = undo.map(decryptEntry);
-    this.#journal = new Journal(this, journal.map(decryptEntry), this.older);
+    this.undo = this.#decryptAll(undo);
+    this.#journal = new Journal(this, this.#decryptAll(journal), this.older);
+  }
+
+  poll(...[offset, list]: Parameters<Poller["poll"]>): Promise<readonly Entry[]> | undefined {
+    if (!this.hasBegins || !this.#host.answersPolls) return undefined;
+    const endAt = this.#startedAt + (Number(this.task.attemptTimeoutMs) || Infinity) / 2;
+    this.#poller ??= new Poller({
+      spareMs: () => (this.cancellation || this.#host.isStopping ? 0 : endAt - performance.now()),
+      send: (length, poll) => {
+        const bytes = poll.waits.reduce((sum, { wait }) => sum + ENTRY_BYTES + byteLength(String(wait.signals)), 0);
+        return this.#send({ offset: length, entries: [], bytes, poll });
+      },
+    });
+    // The next attempt reports an entry that can't be decrypted.
+    return this.#poller
+      .poll(offset, list)
+      ?.then((entries) => this.#decryptAll(entries))
+      .catch(() => []);
+  }
+
+  answered(offset: number, entries: readonly Entry[]): void {
+    this.#poller?.answered(offset, entries);
   }
 
   now(): number {
@@ -207,6 +247,7 @@ export class Attempt implements Recorder {
     const error = new CancelledError({ message: cancellation.message });
     if (isLost) this.#settle(Infinity, ({ reject }) => reject(error));
     if (!this.signal.aborted) this.#aborter?.abort(error);
+    this.#poller?.wake();
     // Not at once: the journal may be the one that polls.
     queueMicrotask(() => this.#journal?.advance());
     return true;
@@ -275,7 +316,9 @@ export class Attempt implements Recorder {
     for (const entry of entries) {
       const { kind, name, failure } = entry;
       const plain = kind === "step" && entry.value === NOTHING ? undefined : entry.value;
-      const value = plain && this.#seal(plain, `the result of \`${name}\``, kind === "step");
+      // The input of a child run and a reply were encrypted when the function made the call.
+      const isSealed = kind === "begin" || (name === REPLY && entry.signalId !== undefined);
+      const value = isSealed ? plain : plain && this.#seal(plain, `the result of \`${name}\``, kind === "step");
       const fingerprint = kind === "step" && value !== plain ? asEncrypted(entry.fingerprint) : entry.fingerprint;
       const parts = [value, failure?.type, failure?.message, failure?.details];
       const bytes = parts.reduce((sum, part) => sum + byteLength(part ?? ""), ENTRY_BYTES);
@@ -287,6 +330,18 @@ export class Attempt implements Recorder {
       append.bytes += bytes;
     }
     await this.#send(append);
+  }
+
+  #decrypt(value: Encoded | undefined): Encoded | undefined {
+    return value && (this.#host.encryption?.decrypt(value) ?? value);
+  }
+
+  #decryptAll(entries: readonly Entry[]): Entry[] {
+    return entries.map(({ value, failure, ...entry }) => ({
+      ...entry,
+      value: this.#decrypt(value),
+      failure: failure && { ...failure, details: this.#decrypt(failure.details) },
+    }));
   }
 
   #seal(masked: Encoded, what: string, asWhole: boolean): Encoded {
@@ -319,72 +374,6 @@ export class Attempt implements Recorder {
   }
 }
 
-function refusal(why: string): TaskError {
-  return new TaskError("CheckpointRefused", why, { retryable: false });
-}
-
-const attempts = new WeakMap<Context, Attempt>();
-
-/** Shows a function only what it may use. The input is not part of it, so printing it reveals no secret. */
-export function contextOf(attempt: Attempt, defined: Task<never>): Context {
-  const { task } = attempt;
-  const context: Context = {
-    ...callsOf(attempt, defined),
-    namespace: task.namespace,
-    workflow: task.workflow,
-    runId: task.runId,
-    runUid: task.runUid,
-    stepId: task.step,
-    attempt: task.attempt,
-    idempotencyKey: task.idempotencyKey,
-    token: task.token,
-    inDoubt: task.inDoubt,
-    labels: task.labels,
-    traceparent: task.traceparent,
-    tracestate: task.tracestate,
-    get signal() {
-      return attempt.signal;
-    },
-    get cancellation() {
-      return attempt.cancellation;
-    },
-    get lastCheckpoint() {
-      return attempt.lastCheckpoint && decode(attempt.lastCheckpoint);
-    },
-    throwIfCancelled: () => attempt.throwIfCancelled(),
-    sleep: (ms) =>
-      sleep(ms, undefined, { signal: attempt.signal }).catch((error) => Promise.reject(error.cause ?? error)),
-    log: (...parts) => attempt.log(format(...parts)),
-    progress: () => attempt.progress(),
-    addUsage: (unit, amount) => attempt.addUsage(unit, amount),
-    async checkpoint(value) {
-      if (attempt.journal.isUsed) throw attempt.journal.fail(invalidStep(MIXED));
-      attempt.hasOwnCheckpoint = true;
-      let encoded: Encoded;
-      try {
-        encoded = encode(value);
-      } catch (error) {
-        throw refusal(messageOf(error));
-      }
-      await attempt.store(attempt.mask.value(encoded));
-    },
-  };
-  attempts.set(context, attempt);
-  return context;
-}
-
-/** The task that undoes the steps of another one. It is a durable function itself, so each step is undone once. */
-export function undoTaskOf({ type, queue, input, undo = {} }: Task<never>): Task<never> {
-  const handler = async (given: never, ctx: Context) => {
-    for (const entry of attempts.get(ctx)!.undo.toReversed()) {
-      const { name, undo: undoName = "" } = entry;
-      await ctx.step(`undo ${name}`, async () => {
-        // Another worker may have it, so the failure is retried.
-        if (!Object.hasOwn(undo, undoName))
-          throw new TaskError("InvalidStep", `\`${type}\` has no undo \`${undoName}\``);
-        await undo[undoName]!(resultOf(entry) as never, given, ctx);
-      });
-    }
-  };
-  return { type: `${type}.undo`, queue, input, handler };
+export function refusal(why: string): TaskError {
+  return new Mistake("CheckpointRefused", why);
 }

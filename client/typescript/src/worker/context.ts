@@ -1,6 +1,7 @@
 import type { Recordable, Recorded } from "../durable/results.js";
 import type { Duration } from "../durable/time.js";
 import type { Serialized } from "../json.js";
+import type { Schema } from "../schema.js";
 import type { Workflow } from "../workflow/workflow.js";
 import type { Cancellation } from "./errors.js";
 import type { Task } from "./task.js";
@@ -9,6 +10,24 @@ import type { Task } from "./task.js";
 export interface StepName<Result = never> {
   readonly name: string;
   readonly undo?: string | ((result: Result, input: never, ctx: Context) => unknown);
+  /** The step is never called twice. If its worker dies, it fails with `StepInterrupted`. Its errors are not retried. */
+  readonly atMostOnce?: boolean;
+}
+
+/** Options of a child run. Its `undo` gets the output, and is called only if the run has succeeded. */
+export interface ChildOptions<Output = never> extends Pick<StepName<Output>, "undo"> {}
+
+/** A child run that has been started. Await it for its output. */
+export interface ChildHandle<Output = unknown> extends Promise<Output> {
+  /** Cancels the run, unless it has ended. The handle then rejects with `ChildFailed`. */
+  cancel(): void;
+}
+
+/** Options of {@link Calls.receive}. */
+export interface ReceiveOptions<Value = unknown> {
+  readonly timeout?: Duration | Date | undefined;
+  /** A repairable function never gets a signal that does not fit. Others get a `TaskError` of the type `InvalidSignal`. */
+  readonly schema?: Schema<unknown, Value> | undefined;
 }
 
 /** A signal that a function has received. */
@@ -16,6 +35,8 @@ export interface Received<Value = unknown> {
   readonly name: string;
   readonly value: Value;
   readonly sender: string;
+  /** For {@link Calls.reply}. It is not enumerable, so a copy of the signal lacks it. */
+  readonly id: string;
 }
 
 /**
@@ -60,19 +81,58 @@ export interface Calls {
 
   /** Waits like {@link wait} for the oldest signal with one of these names. Gives `undefined` at the timeout. */
   receive<Value = unknown>(names: string | readonly string[]): Promise<Received<Value>>;
+  receive<Value>(
+    names: string | readonly string[],
+    options: { readonly schema: Schema<unknown, Value>; readonly timeout?: never },
+  ): Promise<Received<Value>>;
   receive<Value = unknown>(
     names: string | readonly string[],
-    timeout: Duration | Date | undefined,
+    timeout: Duration | Date | ReceiveOptions<Value> | undefined,
   ): Promise<Received<Value> | undefined>;
+
+  /** Answers the `run.ask` that has sent this signal. With an `Error` as the value, that call throws `AskFailedError`. */
+  reply(signal: Pick<Received, "id">, value?: unknown): Promise<void>;
 
   /**
    * Starts a child run, and waits like {@link wait} for its output. It must be among the `children` of the task.
    *
    * @throws {ChildFailed} if the run does not succeed.
    */
-  child<Input, Output>(task: Task<Input, Output>, input: NoInfer<Input>): Promise<Serialized<Awaited<Output>>>;
-  child<Input, Output>(workflow: Workflow<Input, Output>, input: NoInfer<Input>): Promise<Output>;
-  child<Output = unknown>(workflow: string, input?: unknown): Promise<Output>;
+  child<Input, Output>(
+    task: Task<Input, Output>,
+    input: NoInfer<Input>,
+    options?: ChildOptions<NoInfer<Serialized<Awaited<Output>>>>,
+  ): Promise<Serialized<Awaited<Output>>>;
+  child<Input, Output>(
+    workflow: Workflow<Input, Output>,
+    input: NoInfer<Input>,
+    options?: ChildOptions<NoInfer<Output>>,
+  ): Promise<Output>;
+  child<Output = unknown>(workflow: string, input?: unknown, options?: ChildOptions): Promise<Output>;
+
+  /** Starts a child run like {@link child}, but waits only when the handle is awaited. The end of the function cancels it. */
+  startChild<Input, Output>(
+    task: Task<Input, Output>,
+    input: NoInfer<Input>,
+    options?: ChildOptions<NoInfer<Serialized<Awaited<Output>>>>,
+  ): ChildHandle<Serialized<Awaited<Output>>>;
+  startChild<Input, Output>(
+    workflow: Workflow<Input, Output>,
+    input: NoInfer<Input>,
+    options?: ChildOptions<NoInfer<Output>>,
+  ): ChildHandle<Output>;
+  startChild<Output = unknown>(workflow: string, input?: unknown, options?: ChildOptions): ChildHandle<Output>;
+
+  /**
+   * False for a run that has passed this place with earlier code, and true for all others.
+   *
+   * @example
+   * if (ctx.patched("tax")) await ctx.step("tax", addTax, order);
+   */
+  patched(name: string): boolean;
+
+  /** Ends this round. The function begins again with this input and an empty journal, and keeps its unread signals. */
+  continueWith(input: unknown): Promise<never>;
 
   /** Records a value that callers read with `run.state(name)` or `run.follow(name)`. */
   publish(name: string, value: unknown): Promise<void>;
@@ -94,6 +154,12 @@ export interface Context extends Calls {
   readonly token: bigint;
   /** True if an earlier attempt may have changed other systems, or may still do so. */
   readonly inDoubt: boolean;
+  /** How often the function has continued with a new input. */
+  readonly round: number;
+  /** True while the function repeats what earlier attempts have done. `log` and `addUsage` then do nothing. */
+  readonly replaying: boolean;
+  /** In an undo: the `idempotencyKey` of the function whose step it undoes. Otherwise empty. */
+  readonly undoneKey: string;
   /** The labels of the step. */
   readonly labels: Readonly<Record<string, string>>;
   /** The W3C trace context, to pass on. */

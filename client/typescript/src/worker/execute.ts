@@ -1,7 +1,7 @@
 // Executes one attempt: prepares the input, calls the function, and turns what it returns or throws into an outcome.
 
 import { inspect } from "node:util";
-import { typeOf } from "../durable/errors.js";
+import { blocks, Mistake, typeOf } from "../durable/errors.js";
 import type { Encryption } from "../encryption.js";
 import { EncryptionError, messageOf } from "../errors.js";
 import type { Logger } from "../logger.js";
@@ -10,7 +10,8 @@ import { validate } from "../schema.js";
 import { Mask } from "../secrets/mask.js";
 import { insertSecrets, type Secrets } from "../secrets/secrets.js";
 import { inTaskSpan } from "../tracing.js";
-import { type Attempt, contextOf } from "./attempt.js";
+import type { Attempt } from "./attempt.js";
+import { contextOf } from "./contexts.js";
 import { CancelledError, ReleasedError, TaskError } from "./errors.js";
 import type { Outcome } from "./protocol.js";
 import { owningStrays } from "./strays.js";
@@ -36,6 +37,7 @@ async function outcomeOf(attempt: Attempt, tools: Tools): Promise<Outcome> {
       const message = `this worker executes ${[...tools.tasks.keys()].join(", ")}, not \`${type}\``;
       throw new TaskError("UnknownTaskType", message, { nothingDone: true });
     }
+    attempt.adopt(task, tools.wantsStepCompat);
     const input = await inputOf(attempt, task, tools);
     if (attempt.cancellation) return stopped(attempt, true);
     const onStray = (error: unknown, isThrown: boolean) => stray(attempt, error, isThrown, tools);
@@ -45,8 +47,7 @@ async function outcomeOf(attempt: Attempt, tools: Tools): Promise<Outcome> {
     if (attempt.journal.wasInterrupted && isDisplaced(attempt)) return stopped(attempt, false);
     if (ending.kind === "threw") throw ending.error;
     if (ending.kind === "returned") return succeeded(attempt, ending.value);
-    const { childInput } = ending.wait;
-    return { ...ending, wait: { ...ending.wait, childInput: childInput && attempt.encrypt(childInput) } };
+    return ending.kind === "continued" ? { ...ending, flags: attempt.flags } : ending;
   } catch (error) {
     return thrown(attempt, error, tools);
   }
@@ -81,7 +82,7 @@ async function inputOf(attempt: Attempt, task: Task<never>, tools: Tools): Promi
   let { input } = attempt.task;
   if (attempt.task.secrets.length > 0) {
     const values = await secrets.resolve(attempt.task.secrets, attempt.task.secretPlaces).catch((error: unknown) => {
-      throw new TaskError("QuorusSecretUnavailable", messageOf(error), { nothingDone: true });
+      throw new Mistake("QuorusSecretUnavailable", messageOf(error), { retryable: true, nothingDone: true });
     });
     attempt.mask = new Mask(values.values());
     if (typeof input === "string") input = insertSecrets(input, values);
@@ -90,14 +91,14 @@ async function inputOf(attempt: Attempt, task: Task<never>, tools: Tools): Promi
   if (encryption) attempt.encryptedInput = input;
   try {
     input = encryption?.decrypt(input) ?? input;
-    attempt.restore(tools.wantsStepCompat);
+    attempt.restore();
   } catch (error) {
-    throw new TaskError("DecryptionFailed", messageOf(error), { nothingDone: true });
+    throw new Mistake("DecryptionFailed", messageOf(error), { retryable: true, nothingDone: true });
   }
   try {
     return task.input ? await validate(task.input, decode(input)) : decode(input);
   } catch (error) {
-    throw new TaskError("InvalidInput", messageOf(error), { retryable: false, nothingDone: true });
+    throw new Mistake("InvalidInput", messageOf(error), { nothingDone: true });
   }
 }
 
@@ -107,13 +108,13 @@ function succeeded(attempt: Attempt, value: unknown): Outcome {
     output = attempt.protect(value);
   } catch (error) {
     const type = error instanceof EncryptionError ? "EncryptionFailed" : "InvalidOutput";
-    throw new TaskError(type, messageOf(error), { retryable: false });
+    throw new Mistake(type, messageOf(error));
   }
   const bytes = byteLength(output);
   if (bytes > PAYLOAD_BYTES_MAX) {
     const remedy = "keep the data elsewhere, and return a reference to it";
     const message = `the output has ${bytes} bytes, more than ${PAYLOAD_BYTES_MAX}; ${remedy}`;
-    throw new TaskError("OutputTooLarge", message, { retryable: false });
+    throw new Mistake("OutputTooLarge", message);
   }
   return { kind: "succeeded", output };
 }
@@ -123,7 +124,7 @@ function thrown(attempt: Attempt, error: unknown, tools: Tools): Outcome {
   if (error instanceof TaskError) return failed(attempt, error);
   if (error instanceof ReleasedError) return released(attempt);
   if (error instanceof CancelledError) {
-    if (attempt.cancellation) return stopped(attempt, error.nothingDone);
+    if (attempt.cancellation || attempt.journal?.isStopped) return stopped(attempt, error.nothingDone);
     const message = "the function says that it was cancelled, but nobody asked it to stop";
     return failed(attempt, new TaskError("Cancelled", message));
   }
@@ -140,11 +141,13 @@ function thrown(attempt: Attempt, error: unknown, tools: Tools): Outcome {
 
 function failed(attempt: Attempt, error: TaskError, original: unknown = error): Outcome {
   const failure = attempt.failureOf(error);
-  // Another attempt would get the same failure from the journal.
-  const nonRetryable = failure.nonRetryable || attempt.journal?.isRecorded(original);
+  const isMistake = blocks(original);
+  if (attempt.isRepairable && isMistake) return { kind: "blocked", failure: { ...failure, nothingDone: false } };
+  // Another attempt would not call the step again.
+  const nonRetryable = failure.nonRetryable || attempt.journal?.isFinal(original);
   // The error of one step says nothing about the steps before it.
   const nothingDone = failure.nothingDone && !attempt.needsUndo;
-  return { kind: "failed", failure: { ...failure, nonRetryable, nothingDone } };
+  return { kind: "failed", failure: { ...failure, nonRetryable, nothingDone }, isMistake };
 }
 
 function released(attempt: Attempt): Outcome {

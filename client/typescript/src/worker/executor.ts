@@ -26,6 +26,7 @@ export class Executor implements Host {
   /** Resolves when the worker has stopped. Rejects if it could not go on. */
   readonly stopped: Promise<void>;
   readonly encryption: Encryption | undefined;
+  readonly answersPolls = true;
   isStopping = false;
   readonly #stopCatching = catchStrays();
   readonly #tools: Tools;
@@ -96,6 +97,8 @@ export class Executor implements Host {
         return this.#running.get(notice.lease)?.attempt.committed(notice.number);
       case "refused":
         return this.#running.get(notice.lease)?.attempt.refused(notice.number, notice.why);
+      case "answer":
+        return this.#running.get(notice.lease)?.attempt.answered(notice.offset, notice.entries);
       case "log":
         return this.#tools.logger[notice.level](notice.message);
       case "registered":

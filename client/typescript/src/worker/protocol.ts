@@ -3,7 +3,7 @@
 
 import type { MessagePort } from "node:worker_threads";
 import type { Settings } from "../connection/settings.js";
-import type { Append, Entry, Failed, Suspension } from "../durable/entry.js";
+import type { Append, Entry, Failed, Flags, Suspension } from "../durable/entry.js";
 import type { ApiErrorOptions, Code } from "../errors.js";
 import type { Task } from "../gen/quorus/v1/worker_pb.js";
 import type { Logger } from "../logger.js";
@@ -41,7 +41,10 @@ export type Stored = Encoded | Append;
 
 export type Outcome =
   | { readonly kind: "succeeded"; readonly output: Encoded }
-  | { readonly kind: "failed"; readonly failure: Failed }
+  /** `isMistake` if a repairable function would be blocked. */
+  | { readonly kind: "failed"; readonly failure: Failed; readonly isMistake?: boolean }
+  | { readonly kind: "blocked"; readonly failure: Failed }
+  | { readonly kind: "continued"; readonly input: Encoded; readonly flags: Flags }
   | { readonly kind: "cancelled"; readonly nothingDone: boolean }
   | ({ readonly kind: "suspended" } & Suspension)
   | { readonly kind: "released"; readonly checkpoint?: Encoded | undefined };
@@ -62,6 +65,7 @@ export type Notice =
   | { readonly kind: "cancel"; readonly lease: Lease; readonly cancellation: Cancellation }
   | { readonly kind: "committed"; readonly lease: Lease; readonly number: number }
   | { readonly kind: "refused"; readonly lease: Lease; readonly number: number; readonly why: string }
+  | { readonly kind: "answer"; readonly lease: Lease; readonly offset: number; readonly entries: readonly Entry[] }
   | { readonly kind: "log"; readonly level: keyof Logger; readonly message: string }
   | { readonly kind: "registered"; readonly name: string }
   | { readonly kind: "stopped"; readonly error?: PostedError };

@@ -21,6 +21,15 @@ export interface TaskOptions extends Pick<TaskStepOptions, "retry" | "timeout" |
   undo?: readonly Undo[] | Readonly<Record<string, Undo>>;
   /** What it may start with `ctx.child`. */
   children?: readonly Child[];
+  /**
+   * A mistake of the code blocks the function until other code is there, and each step has its own attempts. A step in
+   * doubt is undone, too: its undo then gets `undefined`.
+   */
+  repairable?: boolean;
+  /** After a cancellation, the function gets a `CancelledError`, and may still execute steps. */
+  tidyUp?: boolean;
+  /** If the function runs alone: `hold` undoes nothing after a failure, and waits for a person. */
+  onFailure?: "compensate" | "hold";
 }
 
 /** A type of tasks with its function. `Input` is what a step must pass to it. */
@@ -51,6 +60,8 @@ export interface TaskDefiner {
   <Input, Output>(type: string, handler: Handler<Input, Output>): Task<Input, Output>;
 }
 
+const defined = new WeakSet<object>();
+
 /**
  * Defines a task, for the `tasks` of a worker and for the steps of a workflow.
  *
@@ -69,8 +80,17 @@ export const task: TaskDefiner = <Output>(
     throw new ConfigurationError(`the input of the task \`${type}\` must be a Standard Schema, such as one of Zod`);
   }
   const { queue, input, retry, timeout, attemptTimeout, children } = options as TaskOptions & { input?: Schema };
-  return { type, queue, input, retry, timeout, attemptTimeout, children, undo: undoOf(type, options.undo), handler };
+  const { repairable, tidyUp, onFailure } = options as TaskOptions;
+  const rules = { retry, timeout, attemptTimeout, repairable, tidyUp, onFailure };
+  const made = { type, queue, input, ...rules, children, undo: undoOf(type, options.undo), handler };
+  defined.add(made);
+  return made;
 };
+
+/** @internal True for a copy in which a caller may have changed options: `{ ...book, timeout: "2s" }`. */
+export function isCopy(given: Task<never>): boolean {
+  return !defined.has(given);
+}
 
 /** @internal */
 export function isTask(value: object): value is Task<never> {

@@ -5,7 +5,7 @@ import { ConfigurationError, messageOf, QuorusError } from "../errors.js";
 import { defaultLogger, type Logger } from "../logger.js";
 import { Secrets, type SecretsOptions } from "../secrets/secrets.js";
 import { VERSION } from "../version.js";
-import { undoTaskOf } from "./attempt.js";
+import { undoTaskOf } from "./contexts.js";
 import type { Tools } from "./execute.js";
 import { Executor } from "./executor.js";
 import { type Task, task, type TaskDefiner } from "./task.js";

@@ -64,7 +64,7 @@ export class Workflow<Input = unknown, Output = unknown> extends Scope {
 
 /** @internal The workflow through which a function runs alone. */
 export function workflowOf(task: Task<never>): Workflow {
-  const workflow = new Workflow(task.type, { labels: { function: task.type } });
+  const workflow = new Workflow(task.type, { labels: { function: task.type }, onFailure: task.onFailure });
   return workflow.returns(workflow.step("main", task as Task, workflow.input).output);
 }
 

@@ -4,6 +4,7 @@ import { call } from "../../connection/call.js";
 import type { Endpoint } from "../../connection/endpoint.js";
 import { Nodes } from "../../connection/nodes.js";
 import { isLasting, PROXY_ANSWERED } from "../../connection/status.js";
+import { entryOf } from "../../durable/messages.js";
 import { ApiError, ConfigurationError, messageOf, UnavailableError } from "../../errors.js";
 import { AccessService } from "../../gen/quorus/v1/access_pb.js";
 import type { Task, WorkerRegistered, WorkResponse } from "../../gen/quorus/v1/worker_pb.js";
@@ -173,6 +174,14 @@ export class Driver {
         if (value.heartbeatId === 0n)
           this.#log("warn", `the checkpoint of a released task was refused: ${value.message}`);
         leases.checkpointRefused(leaseOf(value.lease), Number(value.heartbeatId), value.message);
+        break;
+      case "journal":
+        this.#notify({
+          kind: "answer",
+          lease: leaseOf(value.lease),
+          offset: value.offset,
+          entries: value.entries.map(entryOf),
+        });
         break;
       case "drain":
         this.#log("info", `${node.address} stops or is cut off, connecting to another node`);

@@ -1,0 +1,72 @@
+// Reads what an attempt of a function would get from the history of its run.
+
+import type { Entry } from "../durable/entry.js";
+import { entryOf } from "../durable/messages.js";
+import type { Encryption } from "../encryption.js";
+import { ApiError, ConfigurationError } from "../errors.js";
+import type { Payload, Run } from "../gen/quorus/v1/common_pb.js";
+import { EventType, type HistoryEvent, RunService } from "../gen/quorus/v1/run_pb.js";
+import type { Encoded } from "../payload.js";
+import type { Assignment } from "../worker/protocol.js";
+import type { Session } from "./session.js";
+
+const PAGE_SIZE = 1000;
+
+/** Its values are as they are stored. */
+export interface Recording extends Partial<Assignment> {
+  readonly runId: string;
+  readonly input: Encoded;
+  readonly journal: readonly Entry[];
+  readonly encryption: Encryption | undefined;
+}
+
+export async function readRecording(session: Session, run: Run, named: string | undefined): Promise<Recording> {
+  const { namespace, workflow, runId, runUid } = run;
+  if (run.dataHidden) throw new ApiError("PERMISSION_DENIED", "a replay needs the permission to see the data of runs");
+  const step = named ?? onlyFunction(run);
+  const state = stateOf(run, step);
+  const read = async (payload: Payload | undefined) => payload && session.fetch(payload, {});
+
+  async function* history(journalOf?: string): AsyncGenerator<HistoryEvent> {
+    let pageToken = "";
+    do {
+      const request = { namespace, runId, runUid, journalOf, pageToken, pageSize: PAGE_SIZE };
+      const page = await session.call(RunService.method.getRunHistory, request, {});
+      yield* page.events.filter((event) => event.step === step);
+      pageToken = page.nextPageToken;
+    } while (pageToken !== "");
+  }
+
+  const journal: Entry[] = [];
+  let first: bigint | undefined;
+  for await (const { type, journal: entry, payload, failure, sequence } of history(step)) {
+    if (type !== EventType.STEP_JOURNALED || !entry) continue;
+    const failed = failure && { type: failure.type, message: failure.message, details: await read(failure.details) };
+    journal.push({ ...entryOf(entry), value: await read(payload), failure: failed });
+    first = sequence;
+  }
+  // The run may go on meanwhile. The input is the last one before the first entry.
+  let [input, round]: [Payload | undefined, bigint] = [undefined, 0n];
+  for await (const { type, outcome, payload, sequence } of history()) {
+    if (first !== undefined && sequence >= first) break;
+    if (type === EventType.ATTEMPT_ENDED && outcome === "continued") [input, round] = [payload, round + 1n];
+    else if (type === EventType.STEP_QUEUED && payload) input = payload;
+  }
+  const values = { input: (await read(input)) ?? "null", checkpoint: await read(state.checkpoint) };
+  const ids = { namespace, workflow, runId, runUid, step, round };
+  return { ...ids, ...values, journal: journal.toReversed(), encryption: session.encryption };
+}
+
+function onlyFunction({ runId, steps }: Run): string {
+  const functions = steps.filter(({ journal, role }) => journal && !role).map(({ step }) => step);
+  const [only, other] = functions.length > 0 ? functions : steps.map(({ step }) => step);
+  if (only && !other) return only;
+  throw new ConfigurationError(`run \`${runId}\` does not have exactly one step with a journal: name it in \`step\``);
+}
+
+function stateOf(run: Run, step: string): { checkpoint?: Payload | undefined } {
+  const state = run.steps.find((one) => one.step === step);
+  // A step in an item is not listed.
+  if (state || run.moreSteps || /[.[]/.test(step)) return state ?? {};
+  throw new ConfigurationError(`run \`${run.runId}\` has no step \`${step}\``);
+}

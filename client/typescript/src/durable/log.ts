@@ -1,0 +1,95 @@
+// The entries of a journal: what earlier attempts have recorded, and which new ones are acknowledged.
+
+import { branch } from "./branches.js";
+import { endsCall, type Entry } from "./entry.js";
+import type { Open, Recorder } from "./request.js";
+
+export class Log {
+  readonly all: Entry[] = [];
+  /** The entries that end a call. The function gets these, and `after` counts them. */
+  readonly ends: Entry[] = [];
+  /** For each recorded call its end, or else its BEGIN with the own position in `begin`. */
+  readonly calls: readonly Entry[];
+  /** For each patch, how many ends the function had got when it asked. */
+  readonly patches = new Map<string, number>();
+  /** How many ends come before the STOP. */
+  readonly stopAfter: number | undefined;
+  acknowledged: number;
+  acknowledgedEnds: number;
+  isAppending = false;
+  /** Why an append has failed. There are no further ones. */
+  error: Error | undefined;
+  readonly #recorder: Recorder;
+  readonly #onAppended: () => void;
+  /** The positions of the BEGINs of cancelled child runs. */
+  readonly #cancelled = new Set<number | undefined>();
+
+  constructor(recorder: Recorder, entries: readonly Entry[], onAppended: () => void) {
+    this.#recorder = recorder;
+    this.#onAppended = onAppended;
+    const unended = new Map<number | undefined, Entry>();
+    for (const entry of entries) {
+      const position = this.add(entry);
+      if (entry.kind === "begin") unended.set(position, { ...entry, begin: position });
+      else if (entry.kind === "retry") unended.clear();
+      else if (entry.kind === "stop") this.stopAfter ??= this.ends.length;
+      else if (endsCall(entry)) unended.delete(entry.begin);
+    }
+    this.calls = [...this.ends, ...unended.values()];
+    this.acknowledged = this.all.length;
+    this.acknowledgedEnds = this.ends.length;
+  }
+
+  get isAcknowledged(): boolean {
+    return this.acknowledged === this.all.length;
+  }
+
+  /** Returns the position of the entry, from 1. */
+  add(entry: Entry): number {
+    if (endsCall(entry)) this.ends.push(entry);
+    if (entry.kind === "patch") this.patches.set(entry.name, entry.after);
+    if (entry.kind === "cancel") this.#cancelled.add(entry.begin);
+    return this.all.push(entry);
+  }
+
+  /** Adds the BEGIN of a call. */
+  begin(open: Open): void {
+    const { child, childInput: value } = open.request.wait ?? {};
+    const begin = this.add({ ...open.entry, kind: "begin", child, value });
+    open.entry = { ...open.entry, begin };
+  }
+
+  /** Adds the CANCEL of a child run that has begun, unless it has one. */
+  cancel({ entry }: Open): void {
+    if (!this.#cancelled.has(entry.begin)) this.add(this.marker("cancel", entry.name, { begin: entry.begin }));
+  }
+
+  marker(kind: "cancel" | "patch", name: string, fields: Partial<Entry>): Entry {
+    const { flags } = this.#recorder;
+    const nowMs = this.#recorder.now();
+    return { kind, name, call: 0, after: 0, fingerprint: "", startedMs: nowMs, endedMs: nowMs, ...flags, ...fields };
+  }
+
+  /** All entries so far count as acknowledged. */
+  acknowledge(length = this.all.length, ends = this.ends.length): void {
+    [this.acknowledged, this.acknowledgedEnds] = [length, ends];
+  }
+
+  /** Appends the new entries, unless an append is under way. */
+  flush(): void {
+    if (this.isAppending || this.isAcknowledged || this.error) return;
+    this.isAppending = true;
+    branch(undefined, () => void this.#append(this.all.length, this.ends.length));
+  }
+
+  async #append(length: number, ends: number): Promise<void> {
+    try {
+      await this.#recorder.append(this.acknowledged, this.all.slice(this.acknowledged, length));
+      this.acknowledge(length, ends);
+    } catch (error) {
+      this.error = error as Error;
+    }
+    this.isAppending = false;
+    this.#onAppended();
+  }
+}

@@ -1,0 +1,127 @@
+// Feeds recorded journals to a function, and executes nothing.
+
+import { readFile } from "node:fs/promises";
+import type { Client } from "../client/client.js";
+import type { Recording } from "../client/recording.js";
+import type { Entry } from "../durable/entry.js";
+import type { Encryption } from "../encryption.js";
+import { ConfigurationError, QuorusError } from "../errors.js";
+import { parseJson } from "../json.js";
+import { encode } from "../payload.js";
+import { secretsIn } from "../secrets/secrets.js";
+import { Attempt, type Host } from "../worker/attempt.js";
+import { execute } from "../worker/execute.js";
+import type { Task } from "../worker/task.js";
+import { assignmentFor, toolsFor } from "./memory.js";
+
+/** Where {@link replay} finds journals. `step` is needed if a run has several functions. */
+export type ReplaySource<Input = unknown> =
+  | { readonly client: Client; readonly runId: string; readonly step?: string }
+  /** `filter` is that of `listRuns`. Default: the open runs of the function's own workflow. */
+  | { readonly client: Client; readonly filter?: string; readonly step?: string }
+  /** The output of `quorus runs journal RUN -o json`. It lacks the input and the round. */
+  | { readonly file: string | URL; readonly input: Input; readonly round?: number; readonly encryption?: Encryption };
+
+/** A journal that the code does not fit, with the failure that a worker would report. */
+export interface Misfit {
+  /** The id of the run, or the file. */
+  readonly runId: string;
+  readonly type: string;
+  readonly message: string;
+}
+
+/** The code does not fit some of the journals. */
+export class ReplayError extends QuorusError {
+  override name = "ReplayError";
+  readonly misfits: readonly Misfit[];
+
+  constructor(misfits: readonly Misfit[], count: number) {
+    const lines = misfits.map(({ runId, type, message }) => `\n  ${runId}: ${type}: ${message}`);
+    super(`the code does not fit ${misfits.length} of ${count} journals:${lines.join("")}`);
+    this.misfits = misfits;
+  }
+}
+
+/**
+ * Runs a function against recorded journals, up to their last entries. It executes no step, and changes no run.
+ *
+ * @returns how many journals it has replayed.
+ * @throws {ReplayError} if a worker with this code would block or fail at one of them.
+ * @example
+ * await replay(checkout, { client: new Client() });
+ */
+export async function replay<Input>(task: Task<Input>, source: ReplaySource<NoInfer<Input>>): Promise<number> {
+  const misfits: Misfit[] = [];
+  let count = 0;
+  for await (const recording of recordingsOf(task.type, source)) {
+    const misfit = await misfitOf(task as Task<never>, recording);
+    if (misfit) misfits.push(misfit);
+    count++;
+  }
+  if (misfits.length > 0) throw new ReplayError(misfits, count);
+  return count;
+}
+
+async function* recordingsOf(type: string, source: ReplaySource): AsyncGenerator<Recording> {
+  if ("file" in source) {
+    const { file, input, round = 0, encryption } = source;
+    yield { runId: String(file), input: encode(input), round: BigInt(round), journal: await read(file), encryption };
+  } else if ("runId" in source) {
+    yield await source.client.run(source.runId).recording(source.step);
+  } else {
+    const { client, filter = `workflow=${type} status=open`, step } = source;
+    for await (const { runId, runUid } of client.listRuns(filter))
+      yield await client.run(runId).recording(step, runUid);
+  }
+}
+
+async function misfitOf(task: Task<never>, { encryption, ...recording }: Recording): Promise<Misfit | undefined> {
+  const { runId, input } = recording;
+  // No step runs, so a secret needs only a value that can be masked.
+  const secrets = typeof input === "string" ? secretsIn(input) : [];
+  const values = Object.fromEntries(secrets.map((name) => [name, `the-secret-${name}-in-a-replay`]));
+  const host: Host = {
+    encryption,
+    isStopping: false,
+    onlyReplays: true,
+    now: Date.now,
+    poll() {},
+    report: (report) => report.kind === "checkpoint" && attempt.committed(report.number),
+  };
+  const attempt: Attempt = new Attempt(assignmentFor(task, runId, { ...recording, secrets }), host);
+  const outcome = await execute(attempt, toolsFor(task, encryption, values)).finally(() => attempt.end());
+  if (outcome.kind !== "blocked" && outcome.kind !== "failed") return undefined;
+  // A function may fail on purpose after its last entry.
+  const isMeant = outcome.kind === "failed" && !outcome.isMistake && !attempt.journal.missed;
+  return isMeant ? undefined : { runId, type: outcome.failure.type, message: outcome.failure.message };
+}
+
+/** An event as the command line prints it. Fields with default values are left out. */
+interface Printed {
+  readonly payload?: unknown;
+  readonly failure?: { readonly type?: string; readonly message?: string; readonly details?: unknown };
+  readonly journal: Partial<Pick<Entry, "name" | "call" | "after" | "undo" | "signal" | "sender" | "begin" | "child">> &
+    Pick<Entry, "kind" | "repairable"> &
+    Partial<Record<"fingerprint" | "started_at" | "ended_at" | "signal_id" | "child_run_id", string>>;
+}
+
+async function read(file: string | URL): Promise<Entry[]> {
+  const { events } = (parseJson(await readFile(file, "utf8")) ?? {}) as { events?: Printed[] };
+  if (!Array.isArray(events) || !events.every((event) => event?.journal?.kind)) {
+    throw new ConfigurationError(`${file} has no journal: save one with \`quorus runs journal RUN -o json\``);
+  }
+  const stored = (value: unknown) => (value === undefined ? undefined : encode(value));
+  return events.map(({ payload, failure, journal }) => ({
+    name: "",
+    call: 0,
+    after: 0,
+    ...journal,
+    fingerprint: Buffer.from(journal.fingerprint ?? "", "base64").toString("hex"),
+    startedMs: Date.parse(journal.started_at ?? "") || 0,
+    endedMs: Date.parse(journal.ended_at ?? "") || 0,
+    signalId: journal.signal_id,
+    childRunId: journal.child_run_id ?? "",
+    value: stored(payload),
+    failure: failure && { type: "", message: "", ...failure, details: stored(failure.details) },
+  }));
+}
