@@ -59,6 +59,8 @@ type attempt struct {
 
 	mu      sync.Mutex
 	stopped error
+	// timedOut is known when the function has ended.
+	timedOut bool
 
 	durable durableState
 }
@@ -136,7 +138,7 @@ func (a *attempt) store(ctx context.Context, checkpoint *quorusv1.Payload, journ
 }
 
 func refusal(why error) *TaskError {
-	return &TaskError{Type: "CheckpointRefused", Err: why, NonRetryable: true}
+	return &TaskError{Type: "CheckpointRefused", Err: why, NonRetryable: true, isMistake: true}
 }
 
 // AttemptInfo says which attempt a function executes.
@@ -151,7 +153,9 @@ type AttemptInfo struct {
 	Queue  string
 	// Attempt is 1 for the first.
 	Attempt int
-	// IdempotencyKey is the same for every attempt of this step. Send it with each request that has an effect.
+	// Round says how often the function has continued; see [ContinueWith].
+	Round int
+	// IdempotencyKey is the same for every attempt of this step and round. Send it with each request that has an effect.
 	IdempotencyKey string
 	// Token is higher for each later attempt. A database can refuse lower ones.
 	Token uint64
@@ -175,7 +179,7 @@ func Info(ctx context.Context) AttemptInfo {
 		Namespace: t.Namespace, Workflow: t.Workflow, RunID: t.RunId, RunUID: t.RunUid, Step: t.Step, Type: t.Type,
 		Queue: t.Queue, Attempt: int(t.Attempt), IdempotencyKey: t.IdempotencyKey, Token: t.Token, InDoubt: t.InDoubt,
 		HeartbeatTimeout: time.Duration(t.HeartbeatTimeoutMs) * time.Millisecond,
-		Labels:           maps.Clone(t.Labels), Traceparent: t.Traceparent, Tracestate: t.Tracestate,
+		Round:            int(t.Round), Labels: maps.Clone(t.Labels), Traceparent: t.Traceparent, Tracestate: t.Tracestate,
 	}
 }
 
@@ -231,9 +235,10 @@ func Progress(ctx context.Context) {
 var usageUnit = regexp.MustCompile(`^[!-~]{1,200}$`)
 
 // AddUsage adds to what the attempt has used, for budgets. A unit is a word such as "usd".
+// It has no effect while the function is [Replaying].
 func AddUsage(ctx context.Context, unit string, amount float64) {
 	switch a := attemptOf(ctx); {
-	case a == nil:
+	case a == nil || Replaying(ctx):
 	case !usageUnit.MatchString(unit) || math.IsNaN(amount) || math.IsInf(amount, 0) || amount < 0:
 		a.log(fmt.Sprintf("%s=%v is not counted as usage, expected a word of ASCII characters and an amount from 0", unit, amount))
 	case amount > 0:
@@ -242,11 +247,16 @@ func AddUsage(ctx context.Context, unit string, amount float64) {
 }
 
 // Logger returns a logger that writes to the log of the step, from the level Info on.
-// Secrets and decrypted values are masked. Outside of an attempt, it returns [slog.Default].
+// Secrets and decrypted values are masked. It writes nothing while the function is [Replaying].
+// Outside of an attempt, it returns [slog.Default].
 func Logger(ctx context.Context) *slog.Logger {
 	a := attemptOf(ctx)
 	if a == nil {
 		return slog.Default()
 	}
-	return slog.New(steplog.NewHandler(a.log))
+	return slog.New(steplog.NewHandler(func(line string) {
+		if !Replaying(ctx) {
+			a.log(line)
+		}
+	}))
 }

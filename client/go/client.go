@@ -32,7 +32,7 @@ type Client struct {
 	*cluster
 	timeout   time.Duration
 	principal *quorusv1.Principal
-	// applied has the functions whose workflows a start need not apply again.
+	// applied has the version of each function whose workflow a start has applied, or 0 if the key may not do that.
 	applied sync.Map
 
 	mu sync.Mutex
@@ -116,10 +116,26 @@ type Applied struct {
 //
 // If it is not valid, the [APIError] has the reason INVALID_WORKFLOW, and all mistakes as its violations.
 func (c *Client) Apply(ctx context.Context, definition []byte) (*Applied, error) {
+	return c.apply(ctx, definition, deploy)
+}
+
+// applyMode says why a definition is applied.
+type applyMode int
+
+const (
+	deploy applyMode = iota
+	// startFunction reverts no deploy.
+	startFunction
+	// startVariant also leaves the latest version as it is.
+	startVariant
+)
+
+func (c *Client) apply(ctx context.Context, definition []byte, mode applyMode) (*Applied, error) {
 	source := &quorusv1.Source{Text: string(definition)}
 	apply := func(dryRun bool) (*quorusv1.ApplyWorkflowResponse, error) {
 		request := &quorusv1.ApplyWorkflowRequest{
 			Definition: &quorusv1.ApplyWorkflowRequest_Source{Source: source}, Namespace: c.namespace, Principal: c.principal, DryRun: dryRun,
+			ReuseVersion: mode != deploy, KeepLatest: mode == startVariant,
 		}
 		var reply quorusv1.ApplyWorkflowResponse
 		return &reply, c.withAllMistakes(ctx, source, c.call(ctx, quorusv1.WorkflowService_ApplyWorkflow_FullMethodName, request, &reply))
@@ -253,6 +269,45 @@ func OnReuse(policy ReusePolicy) StartOption {
 // Start starts a run of an applied workflow. A nil input means none.
 // After [ErrUnavailable], the run may have started: repeat the start with the same [WithRequestID].
 func (c *Client) Start(ctx context.Context, workflow string, input any, options ...StartOption) (*Run, error) {
+	request, err := c.startRequest(workflow, input, options)
+	if err != nil {
+		return nil, err
+	}
+	var reply quorusv1.StartRunResponse
+	if err := c.call(ctx, quorusv1.RunService_StartRun_FullMethodName, request, &reply); err != nil {
+		return nil, err
+	}
+	return &Run{client: c, id: reply.Run.GetRunId(), uid: reply.Run.GetRunUid()}, nil
+}
+
+// A StartSignal is the signal of [Client.SignalWithStart].
+type StartSignal struct {
+	Name string
+	// Value may be nil.
+	Value any
+	// ID makes the call safe to repeat, as in [Run.SignalOnce]. Default: the id of the request.
+	ID string
+}
+
+// SignalWithStart signals the run with this id. If no such run is open, it starts one first, in the same decision.
+func (c *Client) SignalWithStart(ctx context.Context, workflow, runID string, input any, signal StartSignal, options ...StartOption) (*Run, error) {
+	start, err := c.startRequest(workflow, input, options)
+	if err != nil {
+		return nil, err
+	}
+	start.RunId = runID
+	request := &quorusv1.SignalWithStartRunRequest{Start: start, Name: signal.Name, SignalId: cmp.Or(signal.ID, start.RequestId)}
+	if request.Payload, err = c.payload(signal.Value, request.SignalId); err != nil {
+		return nil, err
+	}
+	var reply quorusv1.SignalWithStartRunResponse
+	if err := c.call(ctx, quorusv1.LifecycleService_SignalWithStartRun_FullMethodName, request, &reply); err != nil {
+		return nil, err
+	}
+	return &Run{client: c, id: reply.Run.GetRunId(), uid: reply.Run.GetRunUid()}, nil
+}
+
+func (c *Client) startRequest(workflow string, input any, options []StartOption) (*quorusv1.StartRunRequest, error) {
 	c.mu.Lock()
 	request := &quorusv1.StartRunRequest{
 		Namespace: c.namespace, Workflow: workflow, Labels: map[string]string{}, MinRevision: c.revision, Principal: c.principal, SummaryOnly: true,
@@ -265,14 +320,8 @@ func (c *Client) Start(ctx context.Context, workflow string, input any, options 
 		request.RequestId = newID()
 	}
 	var err error
-	if request.Input, err = c.payload(input, request.RequestId); err != nil {
-		return nil, err
-	}
-	var reply quorusv1.StartRunResponse
-	if err := c.call(ctx, quorusv1.RunService_StartRun_FullMethodName, request, &reply); err != nil {
-		return nil, err
-	}
-	return &Run{client: c, id: reply.Run.GetRunId(), uid: reply.Run.GetRunUid()}, nil
+	request.Input, err = c.payload(input, request.RequestId)
+	return request, err
 }
 
 func newID() string { return strings.ToLower(rand.Text()) }

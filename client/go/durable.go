@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"quorus.invalid/go/internal/journal"
 	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/internal/secret"
+	"quorus.invalid/go/internal/session"
 	"quorus.invalid/go/quorusv1"
 )
 
@@ -36,13 +38,27 @@ type durableState struct {
 	ownCheckpoint atomic.Bool
 	// needsUndo is known when the function has ended.
 	needsUndo bool
+	// repairable is true if the function has that option, or an earlier attempt had it.
+	repairable      bool
+	askedToContinue atomic.Bool
+	// onlyReplay is true in a test that executes no step. declaresAll is true if that knows no workflow.
+	onlyReplay, declaresAll bool
 }
 
-// runFunction calls main, and returns its output before it is masked. The error may be a *suspension.
+func (a *attempt) isRepairable() bool {
+	return a.task.Format >= journal.Format && (a.def.durable.repairable || slices.ContainsFunc(a.task.Journal, (*journal.Entry).GetRepairable))
+}
+
+func (a *attempt) tidiesUp() bool { return a.task.Format >= journal.Format && a.def.durable.tidyUp }
+
+// runFunction calls main, and returns its output before it is masked. The error may be a *suspension or a
+// *continuation.
 func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*quorusv1.Payload, error)) (*quorusv1.Payload, error) {
 	config := journal.Config{
 		HasJournal: a.task.HasJournal, Append: a.appendEntries, Store: a.storeOlder, Failure: a.stepFailure,
 		Now: time.Now, Log: a.log, Ended: ErrNoAttempt, Patience: journalPatience, Settle: suspensionDelay,
+		SeveralWaits: a.task.Format >= journal.Format, Repairable: a.durable.repairable, TidiesUp: a.tidiesUp(),
+		OnlyReplay: a.durable.onlyReplay, Cancelled: ErrCancelled, Poller: a.poller(),
 	}
 	if played, ok := a.host.(journal.Host); ok {
 		config.Now, config.CountGoroutines = played.Now, true
@@ -57,7 +73,19 @@ func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*
 		a.durable.ownCheckpoint.Store(!hasSteps)
 	}
 	a.durable.now, a.durable.journal = config.Now, journal.New(config)
-	ending := a.durable.journal.Run(ctx, func(ctx context.Context) (any, error) { return main(ctx) })
+	ending := a.durable.journal.Run(ctx, func(ctx context.Context) (any, error) {
+		output, err := main(ctx)
+		if a.durable.askedToContinue.Load() {
+			// For the journal, this is a result.
+			if next, ok := errors.AsType[*continuation](err); ok {
+				return next, nil
+			}
+			if err == nil {
+				a.log("the function does not continue, because it has not returned the error of ContinueWith")
+			}
+		}
+		return output, err
+	})
 	a.durable.needsUndo = ending.NeedsUndo
 	err = withoutTypedNil(publicError(ending.Err))
 	_, crashed := err.(*panicError)
@@ -67,17 +95,59 @@ func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*
 	case ending.Interrupted && !crashed && !errors.Is(err, ErrNothingDone):
 		// A function that takes the stop for a failure of its step would end in another way than without the stop.
 		return nil, context.Cause(ctx)
+	case a.durable.onlyReplay && errors.Is(err, ErrNoAttempt):
+		// The replay has refused a new call.
+		return nil, &suspension{}
+	case ending.Missed != "" && (a.durable.repairable || a.durable.onlyReplay) && !a.blocks(err) && !errors.Is(err, ErrReleased):
+		message := fmt.Sprintf("the function has failed without calling `%s`, which an earlier attempt recorded: %v", ending.Missed, err)
+		return nil, publicError(&journal.Mistake{Type: "StepOrderChanged", Message: message})
 	case err != nil:
 		return nil, err
 	}
+	if next, ok := ending.Value.(*continuation); ok {
+		return nil, next
+	}
 	return ending.Value.(*quorusv1.Payload), nil
+}
+
+// poller returns nil if the host can't poll.
+func (a *attempt) poller() *journal.Poller {
+	host, ok := a.host.(*session.Attempt)
+	if !ok || a.task.Format < journal.Format {
+		return nil
+	}
+	poller := &journal.Poller{
+		Send:    func(ctx context.Context, poll *quorusv1.JournalAppend) error { return host.Store(ctx, nil, poll) },
+		Answers: host.Answers(), Decrypt: a.decryptEntries, Stopping: a.stopping,
+	}
+	if timeout := a.timeout(); timeout > 0 {
+		poller.Until = time.Now().Add(timeout / 2)
+	}
+	return poller
+}
+
+// blocks reports whether the function ends with an error that other code can repair.
+func (a *attempt) blocks(err error) bool {
+	own, _ := errors.AsType[*TaskError](err)
+	if _, crashed := errors.AsType[*panicError](err); own == nil && !crashed {
+		return a.durable.repairable && !errors.Is(err, ErrNothingDone) && !errors.Is(err, ErrReleased)
+	}
+	return (own == nil || own.isMistake) && (a.durable.repairable || a.durable.onlyReplay)
+}
+
+// mistake marks an error that other code can repair. A repairable function can't catch it.
+func (a *attempt) mistake(err *TaskError) error {
+	if err.isMistake = true; a.durable.repairable {
+		return a.fail(err)
+	}
+	return err
 }
 
 // publicError converts the errors of package journal.
 func publicError(err error) error {
 	switch e := err.(type) {
 	case *journal.Mistake:
-		return &TaskError{Type: e.Type, Message: e.Message, NonRetryable: !e.Retryable}
+		return &TaskError{Type: e.Type, Message: e.Message, NonRetryable: !e.Retryable, isMistake: true}
 	case *journal.Panic:
 		crash := panicErrorOf(e.Value)
 		crash.stack = string(e.Stack)
@@ -131,7 +201,8 @@ func (a *attempt) appendEntries(offset int, entries []*journal.Entry) error {
 		return a.store(context.WithoutCancel(a.ctx), nil, next)
 	}
 	for _, entry := range entries {
-		if entry.Value != nil {
+		// The input of a child run and a reply are sealed already.
+		if entry.Value != nil && entry.Kind != kindBegin && entry.SignalId == "" {
 			sealed, err := a.seal(entry.Value, fmt.Sprintf("the result of `%s`", entry.Name), entry.Kind == kindStep)
 			if err != nil {
 				if err := send(); err != nil {
@@ -167,8 +238,10 @@ func (a *attempt) storeOlder(steps []journal.OlderStep) error {
 	return a.store(context.WithoutCancel(a.ctx), sealed, nil)
 }
 
-// contextErrors keep their identity in the journal, by the type of their failure.
-var contextErrors = map[string]error{"Canceled": context.Canceled, "DeadlineExceeded": context.DeadlineExceeded}
+// recordedErrors keep their identity in the journal, by the type of their failure.
+var recordedErrors = map[string]error{
+	"Canceled": context.Canceled, "DeadlineExceeded": context.DeadlineExceeded, "StepInterrupted": ErrStepInterrupted,
+}
 
 func (a *attempt) stepFailure(err error) *quorusv1.Failure {
 	err = withoutTypedNil(publicError(err))
@@ -177,7 +250,7 @@ func (a *attempt) stepFailure(err error) *quorusv1.Failure {
 	}
 	failure := a.failureOf(err)
 	for _, name := range []string{"DeadlineExceeded", "Canceled"} {
-		if failure.Type == "Error" && errors.Is(err, contextErrors[name]) {
+		if failure.Type == "Error" && errors.Is(err, recordedErrors[name]) {
 			failure.Type = name
 		}
 	}
@@ -220,13 +293,16 @@ func init() {
 			return nil, err
 		}
 		options := task.definition().durable
-		playable := &journal.Playable{Type: task.Type(), Retry: options.retry.message(), Children: map[string]any{}}
+		playable := &journal.Playable{Type: task.Type(), Retry: options.retry.message(), Holds: options.holds, Children: map[string]any{}}
 		for _, child := range options.children {
 			playable.Children[child.name] = child.task
 		}
 		shared := &tools{tasks: tasks, secrets: &secret.Store{}, logger: slog.New(slog.DiscardHandler)}
 		playable.Execute = func(ctx context.Context, task *quorusv1.Task, host journal.Host) *quorusv1.TaskOutcome {
 			return newAttempt(ctx, task, host, shared).execute()
+		}
+		playable.Replay = func(ctx context.Context, recording *journal.Recording) *quorusv1.Failure {
+			return replay(ctx, *shared, recording)
 		}
 		return playable, nil
 	}

@@ -19,11 +19,26 @@ import (
 
 // durableOptions are the options of a task that concern durable functions.
 type durableOptions struct {
-	undo                    map[string]*undoDefinition
-	children                []childWorkflow
-	retry                   RetryPolicy
-	timeout, attemptTimeout time.Duration
+	undo                      map[string]*undoDefinition
+	children                  []childWorkflow
+	retry                     RetryPolicy
+	timeout, attemptTimeout   time.Duration
+	repairable, tidyUp, holds bool
 }
+
+// Repairable makes a mistake of the code block the function until other code is there, so that nothing is undone.
+//
+// Mistakes are: calls that don't fit the journal, values that can't be read or recorded, each panic, and each error that
+// is no [TaskError], [StepError] or [ChildError]. Each step has its own attempts, and one in doubt is undone.
+func Repairable() TaskOption { return func(d *definition) { d.durable.repairable = true } }
+
+// TidyUp gives a function one more attempt when its step is cancelled. In that, its context ends with [ErrCancelled] after
+// the recorded calls. Steps with a context from [context.WithoutCancel] are still called, but waits fail.
+func TidyUp() TaskOption { return func(d *definition) { d.durable.tidyUp = true } }
+
+// HoldOnFailure sets `on_failure: hold` for a task that runs alone. After a failure, its run needs attention, and nothing
+// is undone. So `quorus runs retry --keep-journal` can go on.
+func HoldOnFailure() TaskOption { return func(d *definition) { d.durable.holds = true } }
 
 type childWorkflow struct {
 	name string
@@ -54,7 +69,11 @@ func NewUndo[T, In any](name string, fn func(ctx context.Context, result T, inpu
 	u.def.call = func(ctx context.Context, encodedResult, encodedInput *quorusv1.Payload) error {
 		var result T
 		var input In
-		if err := cmp.Or(payload.Decode(encodedResult, &result), payload.Decode(encodedInput, &input)); err != nil {
+		err := payload.Decode(encodedInput, &input)
+		if !Undoing(ctx).InDoubt {
+			err = cmp.Or(payload.Decode(encodedResult, &result), err)
+		}
+		if err != nil {
 			return &TaskError{Type: "InvalidInput", Err: err, NonRetryable: true}
 		}
 		return fn(ctx, result, input)
@@ -65,6 +84,22 @@ func NewUndo[T, In any](name string, fn func(ctx context.Context, result T, inpu
 		u.def.problem = cmp.Or(payload.CheckType(reflect.TypeFor[T]()), payload.CheckReadable(reflect.TypeFor[In]()))
 	}
 	return u
+}
+
+// UndoInfo says what an undo is called for.
+type UndoInfo struct {
+	// Step is the name of the call, and IdempotencyKey the key that its function had.
+	Step, IdempotencyKey string
+	// InDoubt says that the step has no result, and may have had no effect. The undo gets the zero value.
+	InDoubt bool
+}
+
+type undoKey struct{}
+
+// Undoing describes the undo of ctx. Outside of an undo, it returns the zero value.
+func Undoing(ctx context.Context) UndoInfo {
+	info, _ := ctx.Value(undoKey{}).(UndoInfo)
+	return info
 }
 
 func (u *Undo[T]) undoDefinition() *undoDefinition {
@@ -101,9 +136,9 @@ func (a *attempt) checkUndo(step string, undo *undoDefinition) error {
 	if a.def.durable.undo[undo.name] != undo {
 		return journal.Invalid("the step `%s` has an undo that is not in WithUndo of its task", step)
 	}
-	if a.task.HasJournal && !a.task.HasCompensation {
+	if a.task.HasJournal && !a.task.HasCompensation && !a.durable.declaresAll {
 		remedy := fmt.Sprintf(`compensate: {task: {type: %s.undo}, with: "${self.with}"}`, a.def.taskType)
-		return journal.Invalid("the step `%s` has an undo, but nothing would call it. Add this to the step of the workflow: %s", step, remedy)
+		return journal.Invalid("the step `%s` has an undo, but nothing would call it. Add this to the step of the workflow: %s. Then use `quorus runs migrate`", step, remedy)
 	}
 	return nil
 }
@@ -119,11 +154,12 @@ func (d *definition) undoTask() *definition {
 		if err != nil {
 			return nil, err
 		}
-		for _, entry := range slices.Backward(entries) {
+		for _, entry := range journal.ToUndo(entries) {
 			// Branches may have used one name. The order of the entries is fixed, so it tells these calls apart.
 			_, err := step(ctx, journal.Request{Name: "undo " + entry.Name}, func(ctx context.Context) (Value, error) {
 				if undo := d.durable.undo[entry.Undo]; undo != nil {
-					return Value{}, undo.call(ctx, entry.Value, input)
+					info := UndoInfo{Step: entry.Name, IdempotencyKey: a.task.UndoneKey, InDoubt: entry.Kind == kindBegin}
+					return Value{}, undo.call(context.WithValue(ctx, undoKey{}, info), entry.Value, input)
 				}
 				// Another worker may have it, so the failure is retried.
 				return Value{}, &TaskError{Type: "InvalidStep", Message: fmt.Sprintf("`%s` has no undo `%s`", d.taskType, entry.Undo)}
@@ -232,10 +268,14 @@ func (d *definition) workflow() ([]byte, error) {
 	if undo := d.undoTask(); undo != nil {
 		step["compensate"] = object{"task": fields(object{"type": undo.taskType, "queue": d.queue}), "with": "${input}"}
 	}
+	spec := object{"steps": []object{step}, "output": "${steps.main.output}"}
+	if d.durable.holds {
+		spec["on_failure"] = "hold"
+	}
 	return json.Marshal(object{
 		"api_version": "quorus/v1",
 		"kind":        "Workflow",
 		"metadata":    object{"name": d.taskType, "labels": object{"function": d.taskType}},
-		"spec":        object{"steps": []object{step}, "output": "${steps.main.output}"},
+		"spec":        spec,
 	})
 }

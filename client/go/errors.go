@@ -93,6 +93,9 @@ type TaskError struct {
 	RetryAfter time.Duration
 	// Err is the cause, if there is one.
 	Err error
+
+	// isMistake is true if the library has found a mistake of the code. That blocks a repairable function.
+	isMistake bool
 }
 
 func (e *TaskError) Error() string { return joinTexts(e.Type, e.message()) }

@@ -77,9 +77,9 @@ func (a *attempt) execute() (outcome *quorusv1.TaskOutcome) {
 		}
 	}()
 	ctx := a.ctx
-	if ms := a.task.AttemptTimeoutMs; ms > 0 && ms < 1<<42 {
+	if timeout := a.timeout(); timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Duration(ms)*time.Millisecond)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	input, err := a.prepare(ctx)
@@ -99,8 +99,17 @@ func (a *attempt) execute() (outcome *quorusv1.TaskOutcome) {
 		case <-a.ctx.Done():
 		case <-time.After(timeoutPatience):
 		}
+		a.timedOut = true
 	}
 	return a.outcomeOf(err)
+}
+
+// timeout returns zero if the attempt has none.
+func (a *attempt) timeout() time.Duration {
+	if ms := a.task.AttemptTimeoutMs; ms < 1<<42 {
+		return time.Duration(ms) * time.Millisecond
+	}
+	return 0
 }
 
 // prepare returns the input with its secrets, decrypted.
@@ -110,6 +119,7 @@ func (a *attempt) prepare(ctx context.Context) (*quorusv1.Payload, error) {
 		message := fmt.Sprintf("this worker executes %s, not `%s`", known, a.task.Type)
 		return nil, &TaskError{Type: "UnknownTaskType", Message: message, NothingDone: true}
 	}
+	a.durable.repairable = a.isRepairable()
 	input := a.task.Input
 	if len(a.task.Secrets) > 0 {
 		values, err := a.secrets.Resolve(ctx, a.task.Secrets, a.task.SecretPlaces)
@@ -136,13 +146,13 @@ func (a *attempt) prepare(ctx context.Context) (*quorusv1.Payload, error) {
 }
 
 func decryptionFailed(err error) *TaskError {
-	return &TaskError{Type: "DecryptionFailed", Err: err, NothingDone: true}
+	return &TaskError{Type: "DecryptionFailed", Err: err, NothingDone: true, isMistake: true}
 }
 
 func (a *attempt) succeeded(output *quorusv1.Payload) *quorusv1.TaskOutcome {
 	sealed, err := a.seal(a.mask.Payload(output), "the output", false)
 	if err != nil {
-		return a.failed(&TaskError{Type: "OutputTooLarge", Err: err, NonRetryable: true})
+		return a.failed(&TaskError{Type: "OutputTooLarge", Err: err, NonRetryable: true, isMistake: true})
 	}
 	return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Succeeded{Succeeded: sealed}}
 }
@@ -150,6 +160,10 @@ func (a *attempt) succeeded(output *quorusv1.Payload) *quorusv1.TaskOutcome {
 func (a *attempt) outcomeOf(err error) *quorusv1.TaskOutcome {
 	if s, ok := err.(*suspension); ok {
 		return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Suspended{Suspended: s.wait}}
+	}
+	if next, ok := err.(*continuation); ok {
+		continued := &quorusv1.TaskContinued{Input: next.input, Repairable: a.durable.repairable, TidiesUp: a.tidiesUp()}
+		return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Continued{Continued: continued}}
 	}
 	err = withoutTypedNil(err)
 	crash, hasCrashed := errors.AsType[*panicError](err)
@@ -162,6 +176,9 @@ func (a *attempt) outcomeOf(err error) *quorusv1.TaskOutcome {
 		return released()
 	}
 	cause := a.stopCause()
+	if j := a.durable.journal; cause == nil && j != nil && j.Tidying() && (errors.Is(err, context.Canceled) || errors.Is(err, ErrCancelled)) {
+		return a.ended(false)
+	}
 	isStop := cause != nil && (errors.Is(err, context.Canceled) || errors.Is(err, cause))
 	own, _ := errors.AsType[*TaskError](err)
 	if own != nil && !isStop {
@@ -203,7 +220,7 @@ func (a *attempt) releases(err error) bool {
 func withoutTypedNil(err error) error {
 	if v := reflect.ValueOf(err); v.Kind() == reflect.Pointer && v.IsNil() {
 		message := fmt.Sprintf("the function returned a nil %T as its error, which is not nil; return a plain nil", err)
-		return &TaskError{Type: "NilError", Message: message, NonRetryable: true}
+		return &TaskError{Type: "NilError", Message: message, NonRetryable: true, isMistake: true}
 	}
 	return err
 }
@@ -223,6 +240,10 @@ func released() *quorusv1.TaskOutcome {
 
 func (a *attempt) failed(err error) *quorusv1.TaskOutcome {
 	failure := a.failureOf(err)
+	if !a.timedOut && a.blocks(err) {
+		failure.NonRetryable, failure.NothingDone = false, false
+		return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Blocked{Blocked: failure}}
+	}
 	// Another attempt would get the same failure from the journal.
 	if !failure.NonRetryable && a.isRecorded(err) {
 		failure.NonRetryable = true

@@ -39,6 +39,8 @@ type definition struct {
 	// call decodes the input, calls the function, and encodes its result. It neither masks nor encrypts.
 	call    func(ctx context.Context, input *quorusv1.Payload) (*quorusv1.Payload, error)
 	durable durableOptions
+	// isVariant is true for the result of [Task.With].
+	isVariant bool
 }
 
 // NewTask defines a task. A worker calls fn for each attempt, in a goroutine of its own.
@@ -56,7 +58,7 @@ func NewTask[In, Out any](taskType string, fn func(ctx context.Context, input In
 	t.def.call = func(ctx context.Context, encoded *quorusv1.Payload) (*quorusv1.Payload, error) {
 		var input In
 		if err := payload.Decode(encoded, &input); err != nil {
-			return nil, &TaskError{Type: "InvalidInput", Err: err, NonRetryable: true, NothingDone: true}
+			return nil, &TaskError{Type: "InvalidInput", Err: err, NonRetryable: true, NothingDone: true, isMistake: true}
 		}
 		result, err := fn(ctx, input)
 		if err != nil {
@@ -64,7 +66,7 @@ func NewTask[In, Out any](taskType string, fn func(ctx context.Context, input In
 		}
 		output, err := payload.Encode(result)
 		if err != nil {
-			return nil, &TaskError{Type: "InvalidOutput", Err: err, NonRetryable: true}
+			return nil, &TaskError{Type: "InvalidOutput", Err: err, NonRetryable: true, isMistake: true}
 		}
 		return output, nil
 	}

@@ -12,11 +12,14 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	quorus "quorus.invalid/go"
+	"quorus.invalid/go/quorustest"
 )
 
-var errUsage = errors.New("usage: conformance worker | apply | start WORKFLOW RUN_ID REQUEST_ID | result RUN_ID | watch RUN_ID | cancel RUN_ID")
+var errUsage = errors.New("usage: conformance worker | apply | start WORKFLOW RUN_ID REQUEST_ID | result RUN_ID | watch RUN_ID | cancel RUN_ID | " +
+	"signal-with-start WORKFLOW RUN_ID NAME SIGNAL_ID | ask RUN_ID NAME [SIGNAL_ID] | replay RUN_ID | start-function RUN_ID [TIMEOUT_MS]")
 
 func main() {
 	err := errUsage
@@ -36,6 +39,12 @@ func main() {
 }
 
 func show(value any) error { return json.NewEncoder(os.Stdout).Encode(value) }
+
+func read(target any) error {
+	decoder := json.NewDecoder(os.Stdin)
+	decoder.UseNumber()
+	return decoder.Decode(target)
+}
 
 func work(args []string) error {
 	flags := flag.NewFlagSet("worker", flag.ExitOnError)
@@ -72,9 +81,7 @@ func command(ctx context.Context, name string, args []string) error {
 		return err
 	case name == "start" && len(args) == 3:
 		var input any
-		decoder := json.NewDecoder(os.Stdin)
-		decoder.UseNumber()
-		if err = decoder.Decode(&input); err == nil {
+		if err = read(&input); err == nil {
 			_, err = client.Start(ctx, args[0], input, quorus.WithRunID(args[1]), quorus.WithRequestID(args[2]))
 		}
 		return err
@@ -90,6 +97,54 @@ func command(ctx context.Context, name string, args []string) error {
 		return nil
 	case name == "cancel" && len(args) == 1:
 		return client.Run(args[0]).Cancel(ctx, "")
+	}
+	return functionCommand(ctx, client, name, args)
+}
+
+func functionCommand(ctx context.Context, client *quorus.Client, name string, args []string) error {
+	switch {
+	case name == "signal-with-start" && len(args) == 4:
+		var given struct{ Input, Value any }
+		err := read(&given)
+		if err == nil {
+			_, err = client.SignalWithStart(ctx, args[0], args[1], given.Input, quorus.StartSignal{Name: args[2], ID: args[3], Value: given.Value})
+		}
+		return err
+	case name == "ask" && (len(args) == 2 || len(args) == 3):
+		var value, reply any
+		err := read(&value)
+		if err == nil {
+			err = client.Run(args[0]).AskOnce(ctx, append(args, "")[2], args[1], value, &reply)
+		}
+		if _, ok := errors.AsType[*quorus.ReplyError](err); ok || errors.Is(err, quorus.ErrNoReply) {
+			return errors.Join(err, show(map[string]any{"error": err.Error()}))
+		} else if err != nil {
+			return err
+		}
+		return show(map[string]any{"reply": reply})
+	case name == "replay" && len(args) == 1:
+		err := quorustest.Replay(ctx, plainFunction, client.Run(args[0]), "main")
+		if mismatch, ok := errors.AsType[*quorustest.ReplayError](err); ok {
+			return show(map[string]any{"fits": false, "message": mismatch.Message})
+		} else if err != nil {
+			return err
+		}
+		return show(map[string]any{"fits": true})
+	case name == "start-function" && (len(args) == 1 || len(args) == 2):
+		task := plainFunction
+		if len(args) == 2 {
+			timeout, err := time.ParseDuration(args[1] + "ms")
+			if err != nil {
+				return err
+			}
+			task = task.With(quorus.WithTimeout(timeout))
+		}
+		var input durableInput
+		err := read(&input)
+		if err == nil {
+			_, err = task.Start(ctx, client, input, quorus.WithRunID(args[0]))
+		}
+		return err
 	}
 	return errUsage
 }

@@ -2,17 +2,22 @@ package journal
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
 	"quorus.invalid/go/quorusv1"
 )
 
-// A Branch is the function, or a goroutine that [Journal.Go] has started. Its identity is the same in each attempt.
+// A Branch is the function, a goroutine that [Journal.Go] has started, or a child run that [Journal.StartChild] has
+// started. Its identity is the same in each attempt.
 type Branch struct {
 	journal *Journal
 	id      branchID
 	name    string
+	// number is the place of its start among those of all branches.
+	number int
+	cancel context.CancelFunc
 	// position counts the calls of the branch's own goroutine.
 	position uint32
 	names    map[[2]string]*use
@@ -87,12 +92,15 @@ func (j *Journal) Go(ctx context.Context, name string, function func(context.Con
 	if !planted.sharedBranches {
 		branch.id = c.branch.id.child(name, count)
 	}
+	ctx, branch.cancel = context.WithCancel(ctx)
 	j.start(ctx, branch, function)
 	j.advance()
 	return branch
 }
 
 func (j *Journal) start(ctx context.Context, branch *Branch, function func(context.Context) (any, error)) {
+	j.starts++
+	branch.number = j.starts
 	j.live++
 	j.busy++
 	j.goroutines.known++
@@ -127,8 +135,7 @@ func (j *Journal) start(ctx context.Context, branch *Branch, function func(conte
 func (j *Journal) end(branch *Branch, value any, err error) {
 	j.live--
 	j.busy--
-	j.ends++
-	branch.ended, branch.order, branch.value, branch.err = true, j.ends, value, err
+	j.settle(branch, value, err)
 	if j.isOver {
 		if j.live == 0 {
 			close(j.left)
@@ -142,8 +149,21 @@ func (j *Journal) end(branch *Branch, value any, err error) {
 		if stored := j.config.Older; err == nil && j.refusal() == nil && int(branch.position) < len(stored) {
 			j.fail(orderChanged("the function returned without calling `%s`, which an earlier attempt recorded", stored[branch.position].Name))
 		}
+		if expected := j.replay.expected(branch.id); err != nil && j.refusal() == nil && len(expected) > 0 {
+			j.ending.Missed = expected[0].Name
+		}
 		j.returned, j.ending.Value, j.ending.Err = true, value, err
 	}
+	j.advance()
+}
+
+// settle gives a branch its result, and wakes the calls that wait for it.
+func (j *Journal) settle(branch *Branch, value any, err error) {
+	if branch.ended {
+		return
+	}
+	j.ends++
+	branch.ended, branch.order, branch.value, branch.err = true, j.ends, value, err
 	for _, c := range branch.waiters {
 		if _, parked := j.parked[c]; parked && c.state == stateNew {
 			// A race is running again from now on.
@@ -154,7 +174,27 @@ func (j *Journal) end(branch *Branch, value any, err error) {
 		}
 	}
 	branch.waiters = nil
+}
+
+// Cancel ends the contexts of branches. That ends their waits, and cancels their child runs.
+func (j *Journal) Cancel(ctx context.Context, branches ...*Branch) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	c, err := j.enter(ctx, "a cancellation")
+	if err != nil {
+		return err
+	}
+	for _, branch := range branches {
+		if branch.cancel != nil && !branch.ended {
+			branch.cancel()
+		}
+	}
+	// After a failure that is not recorded, a retry may still need the children.
+	if len(c.branch.pending) == 0 {
+		j.cancelChildren()
+	}
 	j.advance()
+	return nil
 }
 
 // Wait returns the result of the branch. The failures that it has not recorded become those of the caller's branch.
@@ -200,8 +240,8 @@ func (j *Journal) Race(ctx context.Context, branches []*Branch) (Result, error) 
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	request := Request{Kind: quorusv1.JournalKind_JOURNAL_KIND_STEP, Name: "race " + strings.Join(names, ", "), Args: ids}
-	c, result, err := j.begin(ctx, request)
+	request := Request{Kind: kindStep, Name: "race " + strings.Join(names, ", "), Args: ids}
+	c, result, err := j.begin(ctx, request, nil)
 	if c == nil {
 		return result, err
 	}
@@ -213,6 +253,9 @@ func (j *Journal) Race(ctx context.Context, branches []*Branch) (Result, error) 
 		j.running--
 		if !j.park(c, stateNew) {
 			return Result{}, j.refuse(c.goroutine)
+		}
+		for _, branch := range branches {
+			branch.waiters = slices.DeleteFunc(branch.waiters, func(other *call) bool { return other == c })
 		}
 		winner = firstEnded(branches)
 	}

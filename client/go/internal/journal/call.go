@@ -1,9 +1,10 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"runtime"
-	"slices"
+	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -29,9 +30,17 @@ type Request struct {
 	InputKey string
 	Undo     string
 	// Once is true for a closure, which may depend on any value. A branch can use its name only once.
-	Once    bool
-	Execute func(context.Context) (*quorusv1.Payload, error)
-	Wait    *quorusv1.TaskSuspended
+	Once bool
+	// Begins is true for a step that gets a BEGIN. One that is AtMostOnce fails if an earlier attempt has written that.
+	Begins, AtMostOnce bool
+	// SignalID is that of the signal that a publication replies to.
+	SignalID string
+	// IfNew fails the attempt if the call has no entry.
+	IfNew *Mistake
+	// IfChanged replaces the mistake if the journal has another call in its place.
+	IfChanged *Mistake
+	Execute   func(context.Context) (*quorusv1.Payload, error)
+	Wait      *quorusv1.TaskSuspended
 }
 
 // A Result is the end of a call. Its entry may have a failure.
@@ -39,6 +48,8 @@ type Result struct {
 	*Entry
 	journal *Journal
 	pending *pending
+	// Again is a wait like the one that has ended, with the same deadline.
+	Again *quorusv1.TaskSuspended
 }
 
 // Recorded reports whether all later attempts get this result, too.
@@ -74,8 +85,18 @@ type call struct {
 	own   bool
 	state state
 	entry *Entry
-	index int
-	wait  *quorusv1.TaskSuspended
+	// index and rank are those of the entry that this attempt has added.
+	index, rank int
+	// result is the entry of an earlier attempt, or of a node.
+	result *Entry
+	wait   *quorusv1.TaskSuspended
+	// since is when the duration of the wait began in this attempt, or zero.
+	since time.Time
+	// future is set for a child run that was started without a wait.
+	future    *Branch
+	cancelled bool
+	// isFinal is true if no retry can call the step again.
+	isFinal bool
 	// follows is true if the context had ended before the call.
 	follows bool
 	woken   chan bool
@@ -95,18 +116,29 @@ type stepScope struct {
 func (j *Journal) Call(ctx context.Context, request Request) (Result, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	c, result, err := j.begin(ctx, request)
+	c, result, err := j.begin(ctx, request, nil)
 	if c == nil {
 		return result, err
 	}
 	switch {
 	case ctx.Err() != nil:
 		return j.failed(c, ctx.Err())
+	case request.AtMostOnce && c.entry.Begin != 0:
+		message := "an earlier attempt has begun the step `" + c.entry.Name + "`, which may be called at most once. Check whether it had its effect"
+		return j.failed(c, &Mistake{Type: "StepInterrupted", Message: message})
+	case request.Wait != nil && j.tidying:
+		return j.failed(c, context.Canceled)
 	case request.Wait != nil:
-		return j.await(c, request.Wait)
+		return j.await(c)
+	case request.Begins && c.entry.Begin == 0:
+		if j.addBegin(c); !j.acknowledged(c) || j.refusal() != nil {
+			j.running--
+			return Result{}, j.reject(c, nil)
+		}
 	}
 	value, err := j.execute(c, request)
 	if err != nil {
+		c.isFinal = request.AtMostOnce
 		return j.failed(c, err)
 	}
 	c.entry.Value = value
@@ -115,6 +147,7 @@ func (j *Journal) Call(ctx context.Context, request Request) (Result, error) {
 
 // enter finds the branch of the calling goroutine. It returns an error if that may make no call.
 func (j *Journal) enter(ctx context.Context, name string) (*call, error) {
+	j.awaitPolls()
 	c := &call{ctx: ctx, goroutine: currentGoroutine(), woken: make(chan bool, 1)}
 	// The goroutine comes first, because a closure may use the context of an outer branch by mistake.
 	if c.branch, c.own = j.branches[c.goroutine]; !c.own {
@@ -126,19 +159,26 @@ func (j *Journal) enter(ctx context.Context, name string) (*call, error) {
 		return nil, j.refuse(c.goroutine)
 	}
 	j.watch()
-	outer, inside := j.inStep[c.goroutine]
-	if scope, _ := ctx.Value(stepKey{}).(stepScope); scope.journal == j {
-		outer, inside = scope.name, true
-	}
-	if inside {
+	if outer, inside := j.stepAround(ctx, c.goroutine); inside {
 		return nil, j.reject(c, Invalid("`%s` is inside of the step `%s`, which a later attempt may skip", name, outer))
 	}
 	return c, nil
 }
 
+func (j *Journal) stepAround(ctx context.Context, goroutine goroutineID) (name string, inside bool) {
+	if scope, _ := ctx.Value(stepKey{}).(stepScope); scope.journal == j {
+		return scope.name, true
+	}
+	name, inside = j.inStep[goroutine]
+	return name, inside
+}
+
+// HasReply reports whether an earlier attempt has recorded this publication for a signal.
+func (j *Journal) HasReply(request Request) bool { return j.replay.replies[callID(request, 1)] }
+
 // begin returns the result of a call that needs no execution. Otherwise it returns the call when it is its turn.
-// That counts as running, until it has an entry or parks.
-func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, error) {
+// That counts as running, until it has an entry or parks. If future is not nil, that gets a recorded end.
+func (j *Journal) begin(ctx context.Context, request Request, future *Branch) (*call, Result, error) {
 	name := cut(request.Name, nameBytesMax)
 	c, err := j.enter(ctx, name)
 	if err != nil {
@@ -148,7 +188,11 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 	if c.follows = ctx.Err() != nil; !c.follows {
 		j.recordPending(c.branch)
 	}
-	count, mistake := c.branch.use(c, request.Kind.String(), request.Name)
+	kind := request.Kind.String()
+	if request.SignalID != "" {
+		kind += string(request.Args)
+	}
+	count, mistake := c.branch.use(c, kind, request.Name)
 	if mistake != nil {
 		return nil, Result{}, j.reject(c, mistake)
 	}
@@ -162,7 +206,11 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 	}
 	c.entry = &Entry{
 		Kind: request.Kind, Name: name, Call: uint32(j.calls), After: uint32(j.got), Fingerprint: mark.bytes(),
-		Undo: request.Undo, StartedAt: timestamppb.New(j.config.Now()),
+		Undo: request.Undo, StartedAt: timestamppb.New(j.config.Now()), SignalId: request.SignalID,
+		Repairable: j.config.Repairable, TidiesUp: j.config.TidiesUp,
+	}
+	if c.wait, c.future = request.Wait, future; future != nil {
+		future.id = c.branch.id.child("\x00"+request.Name, count)
 	}
 
 	stored, mistake := j.matchOlder(c, request)
@@ -170,9 +218,15 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 		c.entry.Value = stored
 		return nil, Result{Entry: c.entry, journal: j}, nil
 	}
-	matched := false
+	var rec *record
 	if mistake == nil {
-		matched, mistake = j.replay.match(c, mark)
+		if rec, mistake = j.replay.match(c, mark); mistake != nil {
+			mistake = cmp.Or(request.IfChanged, mistake)
+		}
+	}
+	isRecorded := rec != nil && !rec.void
+	if mistake == nil && !isRecorded {
+		mistake = request.IfNew
 	}
 	if mistake == nil && request.Once {
 		mistake = checkOnce(name, count)
@@ -180,11 +234,22 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 	if mistake != nil {
 		return nil, Result{}, j.reject(c, mistake)
 	}
-	if matched {
-		if !j.park(c, stateReplayed) {
+	if isRecorded && rec.Kind == kindBegin {
+		j.resume(c, rec)
+	}
+	switch {
+	case future != nil && isRecorded && !rec.hasFailed():
+		j.advance()
+		return nil, Result{Entry: rec.Entry, journal: j}, nil
+	case isRecorded && len(rec.ends) > 0:
+		if c.future = nil; !j.park(c, stateReplayed) {
 			return nil, Result{}, j.refuse(c.goroutine)
 		}
-		return nil, Result{Entry: j.entries[c.index], journal: j}, nil
+		return nil, j.resultOf(c), nil
+	case future != nil && rec != nil:
+		// Its goroutine has recorded calls after this one, so it can't wait for the end of the replay.
+		j.running++
+		return c, Result{}, nil
 	}
 	j.held = append(j.held, c)
 	if !j.park(c, stateNew) {
@@ -200,16 +265,26 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 // execute calls the step without the lock. A panic is its error.
 func (j *Journal) execute(c *call, request Request) (value *quorusv1.Payload, err error) {
 	j.inStep[c.goroutine] = c.entry.Name
+	ctx := context.WithValue(c.ctx, stepKey{}, stepScope{j, c.entry.Name})
+	if j.tidying {
+		// The function has detached this context from that of the attempt, but a lost lease must still end it.
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		defer context.AfterFunc(j.attempt, func() { cancel(context.Cause(j.attempt)) })()
+	}
 	j.mu.Unlock()
 	guard(func() {
-		value, err = request.Execute(context.WithValue(c.ctx, stepKey{}, stepScope{j, c.entry.Name}))
+		value, err = request.Execute(ctx)
 	}, func(p *Panic) {
 		j.mu.Lock()
 		delete(j.inStep, c.goroutine)
 		if p == nil {
 			return
 		}
-		if err = p; p.Value == nil {
+		if err = p; p.Value != nil && j.config.Repairable {
+			j.fail(p)
+		} else if p.Value == nil {
 			// runtime.Goexit goes on, so the call does not return.
 			j.running--
 			j.fail(p)
@@ -219,40 +294,50 @@ func (j *Journal) execute(c *call, request Request) (value *quorusv1.Payload, er
 	return value, err
 }
 
-// await parks a wait until the suspension. If its context ends first, the wait is a step that has failed.
-func (j *Journal) await(c *call, wait *quorusv1.TaskSuspended) (Result, error) {
-	c.wait = wait
-	j.running--
-	j.waits = append(j.waits, c)
-	defer context.AfterFunc(c.ctx, func() {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		if i := slices.Index(j.waits, c); i >= 0 && !j.isOver {
-			j.waits = slices.Delete(j.waits, i, i+1)
-			j.running++
-			j.wake(c, true)
-			j.advance()
-		}
-	})()
-	if !j.park(c, stateNew) {
-		return Result{}, j.refuse(c.goroutine)
-	}
-	return j.failed(c, c.ctx.Err())
-}
-
 func (j *Journal) succeeded(c *call) (Result, error) {
 	j.running--
 	if j.appendErr != nil {
 		return Result{}, j.reject(c, nil)
 	}
 	c.entry.EndedAt = timestamppb.New(j.config.Now())
-	c.index = len(j.entries)
-	j.entries = append(j.entries, c.entry)
-	j.unacked = append(j.unacked, c)
-	if !j.park(c, stateUnacked) {
+	j.add(c.entry)
+	if c.rank = j.ranks; !j.acknowledged(c) {
 		return Result{}, j.refuse(c.goroutine)
 	}
 	return Result{Entry: c.entry, journal: j}, nil
+}
+
+// acknowledged parks the call until the last entry is acknowledged.
+func (j *Journal) acknowledged(c *call) bool {
+	if j.appendErr != nil {
+		return false
+	}
+	c.index = len(j.entries) - 1
+	j.unacked = append(j.unacked, c)
+	return j.park(c, stateUnacked)
+}
+
+// addBegin records that a call begins. For a child run, that is its start.
+func (j *Journal) addBegin(c *call) {
+	e := c.entry
+	j.add(&Entry{
+		Kind: kindBegin, Name: e.Name, Call: e.Call, After: e.After, Fingerprint: e.Fingerprint, Undo: e.Undo,
+		StartedAt: timestamppb.New(j.config.Now()), Child: c.wait.GetChild(), Value: c.wait.GetChildInput(),
+	})
+	if e.Begin = uint32(len(j.entries)); c.wait.GetChild() != "" {
+		j.children[e.Begin] = c
+	}
+}
+
+// resume continues a call whose BEGIN an earlier attempt has written.
+func (j *Journal) resume(c *call, rec *record) {
+	c.entry.Begin, c.cancelled = uint32(rec.index+1), rec.cancelled
+	if c.wait != nil {
+		c.wait = countedFrom(c.wait, rec.StartedAt)
+	}
+	if rec.Child != "" && (len(rec.ends) == 0 || rec.ends[len(rec.ends)-1].Kind != kindWait) {
+		j.children[c.entry.Begin] = c
+	}
 }
 
 func (j *Journal) failed(c *call, err error) (Result, error) {
@@ -265,12 +350,16 @@ func (j *Journal) failed(c *call, err error) (Result, error) {
 		j.mu.Lock()
 	})
 	j.running--
-	if j.attempt.Err() != nil {
+	if j.attempt.Err() != nil || j.config.Repairable && j.mistake != nil {
 		// The stop may be the cause, so the function must not take this for the result of the step.
 		return Result{}, j.reject(c, nil)
 	}
+	c.entry.Failure.NonRetryable = c.entry.Failure.NonRetryable || c.isFinal
 	// Only nodes write entries of waits, and a published value can't have a failure.
-	c.entry.Kind, c.entry.Undo = quorusv1.JournalKind_JOURNAL_KIND_STEP, ""
+	c.entry.Kind, c.entry.Undo, c.entry.SignalId = kindStep, "", ""
+	if c.wait.GetChild() != "" {
+		c.entry.Begin = 0
+	}
 	return j.postpone(c), nil
 }
 
@@ -292,10 +381,13 @@ func (j *Journal) recordPending(branch *Branch) {
 			continue
 		}
 		if p.recorded = true; p.follows {
-			p.entry.After = uint32(len(j.entries))
+			p.entry.After = uint32(j.ranks)
 		}
-		j.entries = append(j.entries, p.entry)
-		j.got, j.barrier = len(j.entries), len(j.entries)
+		j.add(p.entry)
+		j.got, j.barrier = j.ranks, len(j.entries)
+	}
+	if len(branch.pending) > 0 {
+		j.cancelChildren()
 	}
 	branch.pending = nil
 }
@@ -313,8 +405,10 @@ func (j *Journal) park(c *call, why state) bool {
 	}
 	j.advance()
 	j.mu.Unlock()
-	defer j.mu.Lock()
-	return <-c.woken
+	ok := <-c.woken
+	j.mu.Lock()
+	j.awaitPolls()
+	return ok
 }
 
 func (j *Journal) wake(c *call, ok bool) {

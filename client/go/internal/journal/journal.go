@@ -21,11 +21,25 @@ import (
 	"quorus.invalid/go/quorusv1"
 )
 
+// Format is that of a cluster which has several waits, patches, rounds and repairable functions.
+const Format = 6
+
 // branchPatience is how long branches are kept in the recorded order while one of them makes no call.
 const branchPatience = 100 * time.Millisecond
 
-// Entry is the end of one call.
+// Entry is an entry of a journal. Most are the end of one call.
 type Entry = quorusv1.JournalEntry
+
+const (
+	kindStep    = quorusv1.JournalKind_JOURNAL_KIND_STEP
+	kindWait    = quorusv1.JournalKind_JOURNAL_KIND_WAIT
+	kindPublish = quorusv1.JournalKind_JOURNAL_KIND_PUBLISH
+	kindBegin   = quorusv1.JournalKind_JOURNAL_KIND_BEGIN
+	kindCancel  = quorusv1.JournalKind_JOURNAL_KIND_CANCEL
+	kindPatch   = quorusv1.JournalKind_JOURNAL_KIND_PATCH
+	kindRetry   = quorusv1.JournalKind_JOURNAL_KIND_RETRY
+	kindStop    = quorusv1.JournalKind_JOURNAL_KIND_STOP
+)
 
 // Config is what a journal needs of its attempt. Values in entries are not encrypted.
 type Config struct {
@@ -35,6 +49,14 @@ type Config struct {
 	Older []OlderStep
 	// HasJournal is false in a cluster that has only checkpoints.
 	HasJournal bool
+	// SeveralWaits is true in a cluster of format 6.
+	SeveralWaits bool
+	// Repairable and TidiesUp are set in all entries.
+	Repairable, TidiesUp bool
+	// OnlyReplay suspends the function in place of the first call that has no entry.
+	OnlyReplay bool
+	// Poller is nil if waits are not polled.
+	Poller *Poller
 	// Append returns when the entries are acknowledged. It is not called again before.
 	Append func(offset int, entries []*Entry) error
 	// Store is used in place of Append if HasJournal is false.
@@ -45,6 +67,8 @@ type Config struct {
 	Log     func(string)
 	// Ended is the error of calls after the function has ended.
 	Ended error
+	// Cancelled is the cause with which a STOP ends the function's context.
+	Cancelled error
 	// Patience limits each wait for code of the function that makes no call.
 	Patience time.Duration
 	// Settle is how long nothing must happen before a suspension. An unknown goroutine may be about to make a call.
@@ -96,6 +120,8 @@ type Ending struct {
 	Interrupted bool
 	// NeedsUndo is true if the journal has an entry with an undo.
 	NeedsUndo bool
+	// Missed names a recorded call that the function's own goroutine has not made before it failed.
+	Missed string
 }
 
 // A Journal is one attempt of a function.
@@ -119,12 +145,13 @@ type Journal struct {
 
 	entries []*Entry
 	acked   int
-	// got is one more than the highest index of an entry that the function has got.
-	got int
+	// ranks counts the entries that end a call, and got is the highest rank of one that the function has got.
+	ranks, got int
 	// No call is executed before so many entries are acknowledged: it may act on a failure that was caught.
 	barrier int
 
 	calls   int
+	starts  int // branches that have begun
 	live    int // branches that have not ended
 	busy    int // those of them that are not parked
 	running int // steps
@@ -134,6 +161,15 @@ type Journal struct {
 	held    []*call // have no entry, and were not executed yet
 	unacked []*call // in the order of their entries
 	waits   []*call
+	// children has the child runs without an end, by the position of their BEGIN.
+	children map[uint32]*call
+	// asking waits for the answer about a patch.
+	asking  *call
+	patches map[string]bool
+	// polling is set while the node may append to the journal, and is closed after that.
+	polling chan struct{}
+	// tidying is true when the function has got a STOP.
+	tidying bool
 
 	appending bool
 	appendErr error
@@ -152,8 +188,14 @@ type Journal struct {
 
 // New returns the journal of an attempt.
 func New(config Config) *Journal {
-	count := len(config.Entries)
+	count, ranks := len(config.Entries), 0
+	for _, entry := range config.Entries {
+		if endsCall(entry) {
+			ranks++
+		}
+	}
 	return &Journal{
+		ranks:    ranks,
 		config:   config,
 		over:     make(chan struct{}),
 		left:     make(chan struct{}),
@@ -176,6 +218,9 @@ func (j *Journal) Run(ctx context.Context, function func(context.Context) (any, 
 	j.mu.Lock()
 	j.root = &Branch{journal: j}
 	j.start(ctx, j.root, function)
+	if j.replay.stop != nil {
+		j.advance()
+	}
 	j.mu.Unlock()
 
 	<-j.over
@@ -211,6 +256,24 @@ func (j *Journal) Used() bool {
 	return j.calls+len(j.entries)+len(j.older) > 0
 }
 
+// Replaying reports whether the caller repeats code that an earlier attempt has run. A step never does.
+func (j *Journal) Replaying(ctx context.Context) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !j.replay.repeats() {
+		return false
+	}
+	_, inside := j.stepAround(ctx, currentGoroutine())
+	return !inside
+}
+
+// Tidying reports whether the function has got a STOP.
+func (j *Journal) Tidying() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.tidying
+}
+
 func (j *Journal) fail(mistake error) {
 	if j.mistake == nil && !j.isOver {
 		j.mistake = mistake
@@ -243,7 +306,7 @@ func stopError(ctx context.Context) error {
 
 // advance does all that is possible now. Each change of the state ends with it.
 func (j *Journal) advance() {
-	if j.isOver {
+	if j.isOver || j.polling != nil {
 		return
 	}
 	j.epoch++
@@ -255,6 +318,9 @@ func (j *Journal) advance() {
 	if j.refusal() == nil {
 		j.handOver()
 		j.releaseHeld()
+		if j.asking != nil && (j.replay.done() || j.isQuiet()) {
+			j.wake(j.asking, true)
+		}
 		if j.returned && j.live == 0 && !j.replay.missesLooseCall() {
 			j.failIfMissed()
 		}
@@ -269,7 +335,7 @@ func (j *Journal) advance() {
 		j.awaitRecordedCalls()
 	case j.returned || j.mistake != nil:
 		j.finish()
-	case !stopped && len(j.waits) > 0:
+	case !stopped && (len(j.waits) > 0 || j.awaitsChild() || j.config.OnlyReplay && len(j.held) > 0):
 		j.suspendWhenQuiet()
 	}
 }
@@ -291,7 +357,11 @@ func (j *Journal) after(delay time.Duration, act func()) {
 
 func (j *Journal) awaitRecordedCalls() {
 	switch {
-	case !j.returned && len(j.held) == 0 && j.replay.waiting == 0:
+	case j.replay.atGate:
+		j.after(j.config.Settle, func() { j.replay.isOpen = true })
+	case j.asking != nil:
+		j.after(branchPatience, func() { j.wake(j.asking, true) })
+	case !j.returned && len(j.held) == 0 && j.replay.waiting == 0 && !j.awaitsChild():
 		// The function waits for something else, and that may take any time.
 	case !j.replay.hasLoose && !j.replay.unordered:
 		// Branches are right in any order, and a semaphore of the function may demand another one.
@@ -308,7 +378,7 @@ func (j *Journal) mayOvertake() bool {
 		return false
 	}
 	for _, branch := range j.branches {
-		if !branch.parked && j.replay.expects(branch.id) {
+		if !branch.parked && len(j.replay.expected(branch.id)) > 0 {
 			return true
 		}
 	}
@@ -364,7 +434,7 @@ func (j *Journal) record() {
 		for len(j.unacked) > 0 && (err != nil || j.unacked[0].index < j.acked) {
 			c := j.unacked[0]
 			j.unacked = j.unacked[1:]
-			j.got = max(j.got, c.index+1)
+			j.got = max(j.got, c.rank)
 			j.wake(c, err == nil)
 		}
 		j.advance()
@@ -372,9 +442,47 @@ func (j *Journal) record() {
 }
 
 func (j *Journal) handOver() {
-	for c := j.replay.next(); c != nil; c = j.replay.next() {
-		j.got = max(j.got, c.index+1)
+	for {
+		e := j.replay.next()
+		switch {
+		case e == nil && j.replay.atGate && (j.running > 0 || j.isQuiet()):
+			j.replay.isOpen = true
+		case e == nil:
+			return
+		case e.record == nil:
+			j.beginTidying()
+		case e == e.record.ends[0]:
+			j.deliver(e.record.call, e.Entry, e.rank)
+		}
+	}
+}
+
+// deliver ends a call with an entry that is acknowledged.
+func (j *Journal) deliver(c *call, entry *Entry, rank int) {
+	j.got, c.result = max(j.got, rank), entry
+	if c.future != nil {
+		j.settle(c.future, entry, nil)
+	} else {
 		j.wake(c, true)
+	}
+}
+
+// beginTidying ends the function's context. From now on, only steps and publications with another one are executed.
+func (j *Journal) beginTidying() {
+	j.tidying = true
+	j.cancel(j.config.Cancelled)
+	for _, c := range j.children {
+		if c.future != nil {
+			j.settle(c.future, nil, context.Canceled)
+		}
+	}
+}
+
+// add puts an entry into the journal. The next advance sends it.
+func (j *Journal) add(entry *Entry) {
+	entry.Repairable, entry.TidiesUp = j.config.Repairable, j.config.TidiesUp
+	if j.entries = append(j.entries, entry); endsCall(entry) {
+		j.ranks++
 	}
 }
 
@@ -382,9 +490,15 @@ func (j *Journal) releaseHeld() {
 	if len(j.held) == 0 || j.returned || j.acked < j.barrier || !j.replay.done() && !j.mayOvertake() {
 		return
 	}
+	if j.config.OnlyReplay && j.replay.done() {
+		return
+	}
 	for _, c := range j.held {
-		j.running++
-		j.wake(c, true)
+		// A replay refuses a call that overtakes, so that its goroutine releases what the late branch waits for.
+		if !j.config.OnlyReplay {
+			j.running++
+		}
+		j.wake(c, !j.config.OnlyReplay)
 	}
 	j.held = nil
 }
@@ -397,50 +511,6 @@ func (j *Journal) refuseParked(stopped bool) {
 		}
 	}
 	j.held, j.waits = nil, nil
-}
-
-func (j *Journal) suspendWhenQuiet() {
-	// A branch whose loose goroutine is parked probably waits for that goroutine.
-	blocked := map[*Branch]bool{}
-	for c := range j.parked {
-		if !c.own && !c.branch.parked && !c.branch.ended {
-			blocked[c.branch] = true
-		}
-	}
-	switch {
-	case j.busy > len(blocked):
-		j.after(j.config.Patience, j.suspend)
-	case j.config.CountGoroutines && j.goroutines.allKnown():
-		if j.suspend(); !j.isOver && (j.mistake != nil || j.acked < len(j.entries)) {
-			j.advance()
-		}
-	default:
-		j.after(j.config.Settle, j.suspend)
-	}
-}
-
-func (j *Journal) suspend() {
-	for _, c := range j.waits {
-		if c.ctx.Err() != nil {
-			// Its goroutine is about to withdraw it.
-			return
-		}
-	}
-	if len(j.waits) > 1 {
-		const remedy = "Use ReceiveTimeout with several names, or a child workflow with for_each"
-		j.fail(Invalid("`%s` begins while `%s` is open, but a function has one wait at a time. %s", j.waits[1].entry.Name, j.waits[0].entry.Name, remedy))
-		return
-	}
-	for _, branch := range j.branches {
-		j.recordPending(branch)
-	}
-	if j.acked < len(j.entries) {
-		return
-	}
-	c := j.waits[0]
-	c.wait.JournalLength, c.wait.Entry = uint32(len(j.entries)), c.entry
-	j.ending.Suspended = c.wait
-	j.finish()
 }
 
 func (j *Journal) finish() {
@@ -474,7 +544,7 @@ func (j *Journal) watch() {
 		return
 	}
 	j.watching = true
-	j.parked, j.inStep = map[*call]struct{}{}, map[goroutineID]string{}
+	j.parked, j.inStep, j.children = map[*call]struct{}{}, map[goroutineID]string{}, map[uint32]*call{}
 	j.unwatch = context.AfterFunc(j.attempt, func() {
 		j.mu.Lock()
 		defer j.mu.Unlock()

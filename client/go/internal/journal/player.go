@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"quorus.invalid/go/internal/crypt"
 	"quorus.invalid/go/quorusv1"
 )
 
@@ -20,11 +21,31 @@ type Host interface {
 type Playable struct {
 	Type  string
 	Retry *quorusv1.RetryPolicy
+	// Holds is true if a failure is not undone.
+	Holds bool
 	// Children has a quorus.AnyTask for each name, or nil for a workflow.
 	Children map[string]any
 	// Execute executes an attempt of the task or of its undo. The end of ctx tells it to stop.
 	Execute func(ctx context.Context, task *quorusv1.Task, host Host) *quorusv1.TaskOutcome
+	// Replay executes no step. It returns the mistake that an attempt would end with, or nil.
+	Replay func(ctx context.Context, recording *Recording) *quorusv1.Failure
 }
+
+// Unknown stands for the facts about an attempt that a [Recording] lacks, such as its idempotency key.
+const Unknown = "unknown-in-a-replay"
+
+// A Recording is a journal with all else that its function got.
+type Recording struct {
+	// Task has values that may be encrypted.
+	Task *quorusv1.Task
+	// Keys may be nil.
+	Keys *crypt.Keys
+	// Declared is false if the workflow is unknown. Then all children and undos count as declared.
+	Declared bool
+}
+
+// RecordingOf takes a *quorus.Run. It returns nil if the step has not begun. Package quorus sets it.
+var RecordingOf func(ctx context.Context, run any, step string) (*Recording, error)
 
 // PlayableOf takes a quorus.AnyTask. Package quorus sets it, so that it need not export its attempts.
 var PlayableOf func(task any) (*Playable, error)

@@ -2,231 +2,325 @@ package journal
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
-	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
 )
-
-// branchID is zero for the function itself.
-type branchID [10]byte
-
-func (parent branchID) child(name string, count int) branchID {
-	sum := sha256.Sum256(fmt.Appendf(parent[:], "%d %s", count, name))
-	return branchID(sum[:])
-}
-
-type identity [12]byte
-
-func callID(request Request, count int) identity {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %s%s", request.Kind, count, len(request.Name), request.Name, request.Args))
-	return identity(sum[:])
-}
-
-func checksum(input []byte) uint16 {
-	if input == nil {
-		return 0
-	}
-	sum := sha256.Sum256(input)
-	return max(binary.BigEndian.Uint16(sum[:]), 1)
-}
-
-// A fingerprint identifies a call in all attempts. Journals keep it, so its bytes must never change.
-type fingerprint struct {
-	loose  bool
-	branch branchID
-	// position is the number of the call among those of the branch's own goroutine.
-	position uint32
-	call     identity
-	// input is zero if the call has none.
-	input uint16
-	// inputKey is the checksum of [Request.InputKey]. Inputs are compared only if it is equal.
-	inputKey uint16
-}
-
-const fingerprintBytes = 31
-
-func (f fingerprint) bytes() []byte {
-	data := append(make([]byte, 0, fingerprintBytes), 'G')
-	if f.loose {
-		data[0] = 'g'
-	}
-	data = binary.BigEndian.AppendUint32(append(data, f.branch[:]...), f.position)
-	data = binary.BigEndian.AppendUint16(append(data, f.call[:]...), f.input)
-	return binary.BigEndian.AppendUint16(data, f.inputKey)
-}
-
-// fingerprintOf returns false for an entry of another library. That counts as a call of the function itself.
-func fingerprintOf(entry *Entry) (fingerprint, bool) {
-	data := entry.Fingerprint
-	if len(data) != fingerprintBytes || !slices.Contains([]byte("GgEe"), data[0]) {
-		return fingerprint{position: entry.Call}, false
-	}
-	position, input, inputKey := binary.BigEndian.Uint32(data[11:]), binary.BigEndian.Uint16(data[27:]), binary.BigEndian.Uint16(data[29:])
-	return fingerprint{data[0] == 'g' || data[0] == 'e', branchID(data[1:]), position, identity(data[15:]), input, inputKey}, true
-}
-
-// AsEncrypted returns the fingerprint for a result that the worker has encrypted.
-func AsEncrypted(fingerprint []byte) []byte {
-	marked := slices.Clone(fingerprint)
-	marked[0] -= 'G' - 'E'
-	return marked
-}
-
-// IsPlain reports whether the result of an entry is surely the one that its step returned. That may be an encrypted
-// text, which a worker without keys passes on.
-func IsPlain(entry *Entry) bool {
-	_, ours := fingerprintOf(entry)
-	return ours && (entry.Fingerprint[0] == 'G' || entry.Fingerprint[0] == 'g')
-}
 
 // replay gives the entries of earlier attempts to their calls, in the order of the journal.
 type replay struct {
-	entries  []recorded
 	branches map[branchID]*recordedBranch
-	// byAfter has the indexes of the entries in the order of their `after`, from the first one without a call.
-	byAfter []int
-	// first is the index of the first entry that was not handed over.
+	// byAfter has the records in the order of their `after`, from the first one without a call.
+	byAfter []*record
+	// uncalled counts the records whose calls were not made again, and looseLeft those of them that are loose.
+	uncalled, looseLeft int
+	hasLoose            bool
+	// patches has the index of each patch in the journal.
+	patches map[string]int
+	replies map[identity]bool
+
+	ends []*end
+	// first is the index in ends of the first one that was not handed over.
 	first  int
 	handed int
-	// waiting counts the calls whose entries are held back.
+	// waiting counts the ends that are held back although their calls were made.
 	waiting int
-	// looseLeft counts the entries of loose calls that were not made again.
-	looseLeft int
-	hasLoose  bool
-	// If unordered is true, entries are handed over in the order of called.
+	// If unordered is true, ends are handed over in the order of called.
 	unordered bool
-	called    []int
+	called    []*end
+
+	stop *end
+	// beforeStop counts the calls and the ends that must come before the stop.
+	beforeStop int
+
+	// stale counts the ends that an earlier attempt has got, and this one has not. The others are fresh.
+	stale int
+	// Fresh ends are held back until isOpen, so that code is either repeated or new. atGate says that one is due.
+	isOpen, atGate bool
 }
 
-type recorded struct {
+// A record is a call of an earlier attempt.
+type record struct {
+	// Entry is the first one of the call, and index is its place in the journal.
 	*Entry
-	mark   fingerprint
-	call   *call
-	handed bool
+	index int
+	mark  fingerprint
+	// ends has two entries if the function has given up a child run, and that has ended later.
+	ends            []*end
+	void, cancelled bool
+	call            *call
+}
+
+// An end is an entry that the function gets.
+type end struct {
+	*Entry
+	// record is nil for the stop.
+	record *record
+	index  int
+	// rank is what `after` counts when the function has got it.
+	rank          int
+	fresh, handed bool
 }
 
 type recordedBranch struct {
-	byID map[identity]int
-	// foreign has the entries of other libraries by their number.
-	foreign map[uint32]int
-	// own has the entries of the branch's own goroutine, from the first one without a call.
-	own      []int
+	byID map[identity]*record
+	// foreign has the records of other libraries by their number.
+	foreign map[uint32]*record
+	// own has the records of the branch's own goroutine, from the first one without a call.
+	own      []*record
 	hasLoose bool
+}
+
+func endsCall(entry *Entry) bool {
+	return entry.Kind == kindStep || entry.Kind == kindWait || entry.Kind == kindPublish
 }
 
 func newReplay(entries []*Entry) replay {
 	if len(entries) == 0 {
-		return replay{}
+		return replay{isOpen: true}
 	}
-	r := replay{branches: map[branchID]*recordedBranch{}}
-	for i, entry := range entries {
-		mark, ours := fingerprintOf(entry)
-		r.entries, r.byAfter = append(r.entries, recorded{Entry: entry, mark: mark}), append(r.byAfter, i)
-		branch := r.branches[mark.branch]
-		if branch == nil {
-			branch = &recordedBranch{byID: map[identity]int{}, foreign: map[uint32]int{}}
-			r.branches[mark.branch] = branch
-		}
-		if ours {
-			branch.byID[mark.call] = i
-		} else {
-			branch.foreign[mark.position] = i
-		}
-		if mark.loose {
-			branch.hasLoose, r.hasLoose = true, true
-			r.looseLeft++
-		} else {
-			branch.own = append(branch.own, i)
-		}
+	r := replay{branches: map[branchID]*recordedBranch{}, patches: map[string]int{}, replies: map[identity]bool{}}
+	for _, rec := range r.read(entries) {
+		r.add(rec)
 	}
-	slices.SortStableFunc(r.byAfter, func(a, b int) int { return cmp.Compare(entries[a].After, entries[b].After) })
+	for _, branch := range r.branches {
+		// A child that began again after a retry stands later in the journal than in the code.
+		slices.SortStableFunc(branch.own, func(a, b *record) int { return cmp.Compare(a.mark.position, b.mark.position) })
+	}
+	slices.SortStableFunc(r.byAfter, func(a, b *record) int { return cmp.Compare(a.After, b.After) })
+	r.markFresh()
+	r.passed(-1)
 	return r
 }
 
-// match reports whether the call has an entry, and then sets its index.
-func (r *replay) match(c *call, mark fingerprint) (bool, *Mistake) {
+// read joins the entries of each call.
+func (r *replay) read(entries []*Entry) (records []*record) {
+	begun, children, rank := map[uint32]*record{}, map[string]*record{}, 0
+	for i, entry := range entries {
+		rec := begun[entry.Begin]
+		switch {
+		case entry.Kind == kindBegin:
+			rec = &record{Entry: entry, index: i}
+			records, begun[uint32(i+1)] = append(records, rec), rec
+			if entry.Child != "" {
+				children[string(entry.Fingerprint)] = rec
+			}
+		case entry.Kind == kindCancel && rec != nil:
+			rec.cancelled = true
+		case entry.Kind == kindPatch:
+			r.patches[entry.Name] = i
+		case entry.Kind == kindRetry:
+			for _, rec := range begun {
+				rec.void = len(rec.ends) == 0
+			}
+		case entry.Kind == kindStop && r.stop == nil:
+			r.stop = &end{Entry: entry, index: i, rank: rank}
+			r.beforeStop, r.ends = len(r.ends)+1, append(r.ends, r.stop)
+		case endsCall(entry):
+			if _, ours := fingerprintOf(entry); rec == nil && ours {
+				// The failure of a wait for a child does not end the child, so it names no BEGIN.
+				rec = children[string(entry.Fingerprint)]
+			}
+			if rec == nil || rec.void {
+				rec = &record{Entry: entry, index: i}
+				records = append(records, rec)
+			}
+			rank++
+			e := &end{Entry: entry, record: rec, index: i, rank: rank}
+			r.ends, rec.ends = append(r.ends, e), append(rec.ends, e)
+		}
+	}
+	return records
+}
+
+func (r *replay) add(rec *record) {
+	var ours bool
+	rec.mark, ours = fingerprintOf(rec.Entry)
+	branch := r.branches[rec.mark.branch]
+	if branch == nil {
+		branch = &recordedBranch{byID: map[identity]*record{}, foreign: map[uint32]*record{}}
+		r.branches[rec.mark.branch] = branch
+	}
+	if ours {
+		branch.byID[rec.mark.call] = rec
+	} else {
+		branch.foreign[rec.mark.position] = rec
+	}
+	if rec.void {
+		return
+	}
+	if rec.Kind == kindPublish && rec.SignalId != "" {
+		r.replies[rec.mark.call] = true
+	}
+	r.byAfter = append(r.byAfter, rec)
+	r.uncalled++
+	if r.stop != nil && rec.index < r.stop.index {
+		r.beforeStop++
+	}
+	if rec.mark.loose {
+		branch.hasLoose, r.hasLoose = true, true
+		r.looseLeft++
+	} else {
+		branch.own = append(branch.own, rec)
+	}
+}
+
+// markFresh marks the last end, and those that a node has appended together with it.
+func (r *replay) markFresh() {
+	if r.isOpen = len(r.ends) == 0; r.isOpen {
+		return
+	}
+	last := r.ends[len(r.ends)-1]
+	isTogether := func(e *end) bool { return e.Kind == kindWait && e.Signal == "" && proto.Equal(e.EndedAt, last.EndedAt) }
+	got := 0
+	for i, e := range slices.Backward(r.ends) {
+		if e != last && !(isTogether(last) && isTogether(e) && e.rank > got) {
+			r.stale = i + 1
+			return
+		}
+		e.fresh, got = true, max(got, int(e.After))
+	}
+}
+
+// passed notes that the function has got to this index of the journal.
+func (r *replay) passed(index int) {
+	if r.stop != nil && index < r.stop.index {
+		if r.beforeStop--; r.beforeStop == 0 {
+			r.called = append(r.called, r.stop)
+			r.waiting++
+		}
+	}
+}
+
+// match returns the record of the call, or nil.
+func (r *replay) match(c *call, mark fingerprint) (*record, *Mistake) {
 	branch := r.branches[mark.branch]
 	if branch == nil {
-		return false, nil
+		return nil, nil
 	}
-	i, found := branch.byID[mark.call]
-	if !found && c.own {
-		i, found = branch.foreign[mark.position]
-		found = found && r.entries[i].Kind == c.entry.Kind && r.entries[i].Name == c.entry.Name
-	}
-	found = found && r.entries[i].call == nil
-	branch.own = r.skipCalled(branch.own)
-	// Beside loose goroutines, the branch may make its recorded calls in another order.
-	if c.own && len(branch.own) > 0 && (!found || i != branch.own[0] && !branch.hasLoose) {
-		expected := r.entries[branch.own[0]].Name
-		if expected == c.entry.Name {
-			return false, orderChanged("call %d is `%s`, but an earlier attempt made it with other arguments", mark.position, expected)
-		}
-		return false, orderChanged("call %d is `%s`, but an earlier attempt recorded `%s` there", mark.position, c.entry.Name, expected)
-	}
-	if found {
-		if was := r.entries[i].mark; was.inputKey == mark.inputKey && was.input != mark.input {
-			return false, orderChanged("an earlier attempt called `%s` with another input", c.entry.Name)
-		}
-		r.entries[i].call, c.index = c, i
-		r.called = append(r.called, i)
-		r.waiting++
-		if r.entries[i].mark.loose {
-			r.looseLeft--
+	rec := branch.byID[mark.call]
+	if other := branch.foreign[mark.position]; rec == nil && c.own && other != nil {
+		if other.Name == c.entry.Name && (other.Kind == c.entry.Kind || other.Kind == kindBegin) {
+			rec = other
 		}
 	}
-	return found, nil
+	if rec != nil && rec.call != nil {
+		rec = nil
+	}
+	if rec != nil && rec.void {
+		return rec, nil
+	}
+	if branch.own = skipCalled(branch.own); c.own && len(branch.own) > 0 {
+		// Beside loose goroutines, the branch may make its recorded calls in another order.
+		switch expected := branch.own[0]; {
+		case rec == expected || rec != nil && branch.hasLoose:
+		case expected.isReceiveOf(c):
+			rec = expected
+		case expected.Name == c.entry.Name:
+			return nil, orderChanged("call %d is `%s`, but an earlier attempt made it with other arguments", mark.position, expected.Name)
+		default:
+			return nil, orderChanged("call %d is `%s`, but an earlier attempt recorded `%s` there", mark.position, c.entry.Name, expected.Name)
+		}
+	}
+	if rec == nil {
+		return nil, nil
+	}
+	if rec.mark.inputKey == mark.inputKey && rec.mark.input != mark.input {
+		return nil, orderChanged("an earlier attempt called `%s` with another input", c.entry.Name)
+	}
+	rec.call = c
+	r.called = append(r.called, rec.ends...)
+	r.waiting += len(rec.ends)
+	r.uncalled--
+	if rec.mark.loose {
+		r.looseLeft--
+	}
+	r.passed(rec.index)
+	return rec, nil
 }
 
-func (r *replay) skipCalled(indexes []int) []int {
-	for len(indexes) > 0 && r.entries[indexes[0]].call != nil {
-		indexes = indexes[1:]
+// isReceiveOf reports whether both wait for signals, and c could have ended as the record says.
+func (rec *record) isReceiveOf(c *call) bool {
+	switch {
+	case len(c.wait.GetSignals()) == 0 || !strings.HasPrefix(rec.Name, "receive ") || rec.Undo != "":
+		return false
+	case len(rec.ends) == 0:
+		return true
 	}
-	return indexes
+	e := rec.ends[0]
+	if e.Kind != kindWait {
+		return e.Failure.GetType() == "Canceled" || e.Failure.GetType() == "DeadlineExceeded"
+	}
+	return slices.Contains(c.wait.Signals, e.Signal) || e.Signal == "" && c.wait.Time != nil
 }
 
-// next returns a call that may get its entry now, or nil. An entry is held back until all calls were made again that
+// hasFailed reports whether the call has failed in the worker, and not in the cluster.
+func (rec *record) hasFailed() bool { return len(rec.ends) > 0 && rec.ends[0].Kind == kindStep }
+
+func skipCalled(records []*record) []*record {
+	for len(records) > 0 && records[0].call != nil {
+		records = records[1:]
+	}
+	return records
+}
+
+// next returns an end that the function may get now, or nil. An end is held back until all calls were made again that
 // an earlier attempt made without having it.
-func (r *replay) next() *call {
-	if r.waiting == 0 {
+func (r *replay) next() *end {
+	if r.atGate = false; r.waiting == 0 {
 		return nil
 	}
-	for r.entries[r.first].handed {
+	for r.ends[r.first].handed {
 		r.first++
 	}
-	i := r.first
-	if r.unordered {
-		for r.entries[r.called[0]].handed {
+	e := r.ends[r.first]
+	switch r.byAfter = skipCalled(r.byAfter); {
+	case r.unordered:
+		for r.called[0].handed {
 			r.called = r.called[1:]
 		}
-		i = r.called[0]
-	} else if r.byAfter = r.skipCalled(r.byAfter); r.entries[i].call == nil || len(r.byAfter) > 0 && int(r.entries[r.byAfter[0]].After) <= i {
+		e = r.called[0]
+	case e == r.stop:
+		if r.beforeStop > 0 {
+			return nil
+		}
+	case e.record.call == nil || len(r.byAfter) > 0 && int(r.byAfter[0].After) < e.rank:
 		return nil
 	}
-	r.entries[i].handed = true
+	if r.atGate = e.fresh && !r.isOpen; r.atGate {
+		return nil
+	}
+	if !e.fresh {
+		r.stale--
+	}
+	e.handed = true
 	r.handed++
 	r.waiting--
-	return r.entries[i].call
+	r.passed(e.index)
+	return e
 }
 
-// expects reports whether the goroutine of a branch has recorded calls that it has not made again.
-func (r *replay) expects(id branchID) bool {
-	branch := r.branches[id]
-	return branch != nil && len(r.skipCalled(branch.own)) > 0
+// expected returns the records of a branch's own goroutine, from the first one whose call it has not made again.
+func (r *replay) expected(id branchID) []*record {
+	if branch := r.branches[id]; branch != nil {
+		return skipCalled(branch.own)
+	}
+	return nil
 }
 
-func (r *replay) done() bool { return r.handed == len(r.entries) }
+func (r *replay) done() bool { return r.handed == len(r.ends) && r.uncalled == 0 }
+
+// repeats reports whether the code that runs now has run in an earlier attempt.
+func (r *replay) repeats() bool { return !r.isOpen || r.stale > 0 || r.uncalled > 0 }
 
 func (r *replay) missesLooseCall() bool { return r.looseLeft > 0 }
 
 // missed returns the first entry whose call was not made again, or nil.
 func (r *replay) missed() *Entry {
-	for _, entry := range r.entries[r.first:] {
-		if entry.call == nil {
-			return entry.Entry
-		}
+	if r.byAfter = skipCalled(r.byAfter); len(r.byAfter) > 0 {
+		return r.byAfter[0].Entry
 	}
 	return nil
 }

@@ -26,6 +26,7 @@ type Attempt struct {
 	lease   string
 	execute func() *quorusv1.TaskOutcome
 	stop    func(cause error)
+	answers chan *quorusv1.JournalAnswer
 
 	// The mutex of the session guards the rest.
 	slots int
@@ -54,6 +55,7 @@ func (s *session) onTask(now time.Duration, task *quorusv1.Task) {
 		return
 	}
 	a := &Attempt{session: s, task: task, lease: name, slots: min(max(int(task.Slots), 1), s.Concurrency), overdueAt: lease.Never}
+	a.answers = make(chan *quorusv1.JournalAnswer, 1)
 	a.execute, a.stop = s.Accept(task, a)
 	s.live[name] = a
 	s.waiting = append(s.waiting, a)
@@ -153,6 +155,24 @@ func (a *Attempt) Store(ctx context.Context, value *quorusv1.Payload, journal *q
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// Answers has the newest answer to a poll that was not read yet.
+func (a *Attempt) Answers() <-chan *quorusv1.JournalAnswer { return a.answers }
+
+func (s *session) onAnswer(answer *quorusv1.JournalAnswer) {
+	a := s.live[string(answer.Lease)]
+	if a == nil {
+		return
+	}
+	select {
+	case unread := <-a.answers:
+		if unread.Offset > answer.Offset {
+			answer = unread
+		}
+	default:
+	}
+	a.answers <- answer
 }
 
 // Log adds a line of valid UTF-8 to the log of the step.

@@ -241,6 +241,8 @@ func (s *session) onResponse(now time.Duration, l *link, response *quorusv1.Work
 	case *quorusv1.WorkResponse_CheckpointRefused:
 		refused := m.CheckpointRefused
 		s.table.CheckpointRefused(string(refused.Lease), refused.HeartbeatId, refused.Message)
+	case *quorusv1.WorkResponse_Journal:
+		s.onAnswer(m.Journal)
 	case *quorusv1.WorkResponse_Drain:
 		s.log(slog.LevelInfo, "the node stops or is cut off, connecting to another one", "node", l.node.Address)
 		s.leave(nil, nil)

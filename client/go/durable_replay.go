@@ -1,0 +1,136 @@
+package quorus
+
+// This file lets package quorustest feed the journal of a real run to a function.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"quorus.invalid/go/internal/journal"
+	"quorus.invalid/go/quorusv1"
+)
+
+func init() {
+	journal.RecordingOf = func(ctx context.Context, run any, step string) (*journal.Recording, error) {
+		return run.(*Run).recording(ctx, step)
+	}
+}
+
+// silentHost drops all that a replay reports.
+type silentHost struct{}
+
+func (silentHost) Store(context.Context, *quorusv1.Payload, *quorusv1.JournalAppend) error {
+	return nil
+}
+func (silentHost) Log(string)               {}
+func (silentHost) Progress()                {}
+func (silentHost) AddUsage(string, float64) {}
+func (silentHost) Now() time.Time           { return time.Now() }
+
+func replay(ctx context.Context, shared tools, recording *journal.Recording) *quorusv1.Failure {
+	shared.keys = recording.Keys
+	a := newAttempt(ctx, recording.Task, silentHost{}, &shared)
+	a.durable.onlyReplay, a.durable.declaresAll = true, !recording.Declared
+	return a.execute().GetBlocked()
+}
+
+// recording returns nil if the step has not begun.
+func (r *Run) recording(ctx context.Context, step string) (*journal.Recording, error) {
+	for {
+		run, state, err := r.stepState(ctx, step)
+		if err != nil || state == nil {
+			return nil, err
+		}
+		pinned := &Run{client: r.client, id: r.id, uid: run.RunUid}
+		recording := &journal.Recording{Keys: r.client.keys, Task: &quorusv1.Task{
+			Namespace: run.Namespace, Workflow: run.Workflow, RunId: run.RunId, RunUid: run.RunUid, Step: step,
+			Attempt: state.Attempt + 1, Round: state.Journal.GetRound(),
+		}}
+		if err := errors.Join(pinned.readJournal(ctx, recording.Task, state), r.client.readDeclarations(ctx, run, recording)); err != nil {
+			return nil, err
+		}
+		// The input and the journal must be those of one round.
+		_, later, err := pinned.stepState(ctx, step)
+		if err != nil || later.GetJournal().GetRound() == recording.Task.Round {
+			return recording, err
+		}
+	}
+}
+
+// stepState returns no state if the step has not begun.
+func (r *Run) stepState(ctx context.Context, step string) (*quorusv1.Run, *quorusv1.StepState, error) {
+	for uid, token := r.uid, ""; ; {
+		run, err := r.read(ctx, uid, token)
+		if err != nil {
+			return nil, nil, err
+		}
+		if run.DataHidden {
+			return nil, nil, &APIError{Code: codes.PermissionDenied, Message: "a replay needs a key that may see the data of runs"}
+		}
+		if i := slices.IndexFunc(run.Steps, func(s *quorusv1.StepState) bool { return s.Step == step }); i >= 0 {
+			if run.Steps[i].Attempt == 0 {
+				return run, nil, nil
+			}
+			return run, run.Steps[i], nil
+		}
+		if uid, token = run.RunUid, run.MoreSteps; token == "" {
+			return nil, nil, &APIError{Code: codes.NotFound, Message: fmt.Sprintf("the run `%s` lists no step `%s`", r.id, step)}
+		}
+	}
+}
+
+// readJournal puts the input, the checkpoint and the journal of the step into the task.
+func (r *Run) readJournal(ctx context.Context, task *quorusv1.Task, state *quorusv1.StepState) (err error) {
+	fetch := func(p *quorusv1.Payload) *quorusv1.Payload {
+		if err == nil {
+			p, err = r.client.fetch(ctx, p)
+		}
+		return p
+	}
+	var input *quorusv1.Payload
+	for token := ""; ; {
+		page, err := r.history(ctx, &quorusv1.GetRunHistoryRequest{PageToken: token, PageSize: 1000})
+		if err != nil {
+			return err
+		}
+		for _, event := range page.Events {
+			isQueued := event.Type == quorusv1.EventType_EVENT_TYPE_STEP_QUEUED && event.Payload != nil
+			if event.Step == task.Step && (isQueued || event.Outcome == "continued") {
+				input = event.Payload
+			}
+		}
+		if token = page.NextPageToken; token == "" {
+			break
+		}
+	}
+	events, err := r.journalEvents(ctx, task.Step)
+	task.Input, task.Checkpoint = fetch(input), fetch(state.Checkpoint)
+	for _, event := range events {
+		entry := event.Journal
+		if entry.Value, entry.Failure = fetch(event.Payload), event.Failure; entry.Failure != nil {
+			entry.Failure.Details = fetch(entry.Failure.Details)
+		}
+		task.Journal = append(task.Journal, entry)
+	}
+	return err
+}
+
+// readDeclarations reads the children and the undo from the version of the workflow that the run has.
+func (c *Client) readDeclarations(ctx context.Context, run *quorusv1.Run, recording *journal.Recording) error {
+	request := &quorusv1.GetWorkflowRequest{Namespace: run.Namespace, Name: run.Workflow, Version: run.WorkflowVersion}
+	found, err := quorusv1.NewWorkflowServiceClient(c).GetWorkflow(ctx, request)
+	for _, step := range found.GetWorkflow().GetWorkflow().GetSpec().GetSteps() {
+		if step.Id == recording.Task.Step && step.GetTask() != nil {
+			recording.Declared, recording.Task.Children, recording.Task.HasCompensation = true, step.GetTask().Children, step.Compensate != nil
+		}
+	}
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return err
+}

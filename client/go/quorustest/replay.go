@@ -1,0 +1,143 @@
+package quorustest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	quorus "quorus.invalid/go"
+	"quorus.invalid/go/internal/journal"
+	"quorus.invalid/go/internal/payload"
+	"quorus.invalid/go/quorusv1"
+)
+
+// A ReplayError says that code does not fit a journal. A worker would block there, or fail if the function is not repairable.
+type ReplayError struct {
+	// Source is the id of the run, or the path of the file.
+	Source        string
+	Type, Message string
+}
+
+func (e *ReplayError) Error() string {
+	return fmt.Sprintf("the code does not fit the journal of %s: %s: %s", e.Source, e.Type, e.Message)
+}
+
+// Replay feeds the input and the journal of a run's step to the function of task. An empty step means "main".
+// It ends at the first call that has no entry, so it executes no step, and does not change the run.
+//
+// The error is a [ReplayError] if the code does not fit. The client of run needs a key that may see the data of runs,
+// and the keys of encrypted values. The function gets no secrets, and not its real idempotency key.
+func Replay(ctx context.Context, task quorus.AnyTask, run *quorus.Run, step string) error {
+	recording, err := journal.RecordingOf(ctx, run, cmp.Or(step, "main"))
+	if err != nil {
+		return fmt.Errorf("quorustest: the journal of %s: %w", run.ID(), err)
+	}
+	if recording == nil {
+		return nil
+	}
+	return replay(ctx, task, recording, run.ID())
+}
+
+// ReplayOpen calls [Replay] for each open run that a filter selects, and returns their number and all errors.
+// An empty filter selects the runs of the task alone.
+func ReplayOpen(ctx context.Context, task quorus.AnyTask, client *quorus.Client, filter, step string) (count int, err error) {
+	var problems []error
+	for run, err := range client.Runs(ctx, "status=open "+cmp.Or(filter, "workflow="+task.Type())) {
+		if err == nil {
+			count, err = count+1, Replay(ctx, task, client.Run(run.ID), step)
+		}
+		if problems = append(problems, err); ctx.Err() != nil {
+			break
+		}
+	}
+	return count, errors.Join(problems...)
+}
+
+// ReplayFile is [Replay] for the output of `quorus runs journal RUN -o json`. That has no input, and no definition:
+// so all children and undos count as declared. It can't decrypt values.
+func ReplayFile[In, Out any](ctx context.Context, task *quorus.Task[In, Out], path string, input In) error {
+	recorded := &quorusv1.Task{RunId: journal.Unknown, RunUid: journal.Unknown, Step: "main", Attempt: 1}
+	var err error
+	if recorded.Input, err = payload.Encode(input); err != nil {
+		return fmt.Errorf("quorustest: the input: %w", err)
+	}
+	if recorded.Journal, err = readJournal(path); err != nil {
+		return fmt.Errorf("quorustest: %s must be the output of `quorus runs journal RUN -o json`: %w", path, err)
+	}
+	return replay(ctx, task, &journal.Recording{Task: recorded}, path)
+}
+
+func replay(ctx context.Context, task quorus.AnyTask, recording *journal.Recording, source string) error {
+	playable, err := journal.PlayableOf(task)
+	if err != nil {
+		return fmt.Errorf("quorustest: %w", err)
+	}
+	recorded := recording.Task
+	recorded.Type, recorded.IdempotencyKey, recorded.HasJournal, recorded.Format = playable.Type, journal.Unknown, true, journal.Format
+	failure := playable.Replay(ctx, recording)
+	if failure == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return &ReplayError{Source: source, Type: failure.Type, Message: failure.Message}
+}
+
+// readJournal reads the JSON of the command line, which has plain values for payloads, and short words for kinds.
+func readJournal(path string) (entries []*journal.Entry, err error) {
+	var file struct {
+		Events []struct {
+			Journal map[string]any
+			Payload json.RawMessage
+			Failure *struct {
+				Type, Message string
+				Details       json.RawMessage
+				NonRetryable  bool `json:"non_retryable"`
+			}
+		}
+	}
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(text, &file)
+	}
+	if err == nil && file.Events == nil {
+		err = errors.New("it has no `events`")
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i, event := range file.Events {
+		kind, _ := event.Journal["kind"].(string)
+		if kind == "" {
+			return nil, fmt.Errorf("event %d is no entry of a journal", i+1)
+		}
+		event.Journal["kind"] = "JOURNAL_KIND_" + strings.ToUpper(kind)
+		entry := &journal.Entry{}
+		if text, err = json.Marshal(event.Journal); err == nil {
+			err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, entry)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("event %d: %w", i+1, err)
+		}
+		if entry.Value = payloadOf(event.Payload); event.Failure != nil {
+			f := event.Failure
+			entry.Failure = &quorusv1.Failure{Type: f.Type, Message: f.Message, Details: payloadOf(f.Details), NonRetryable: f.NonRetryable}
+		}
+		entries = append(entries, entry)
+	}
+	return entries, nil
+}
+
+func payloadOf(text json.RawMessage) *quorusv1.Payload {
+	// The file is indented, and a quorus.Value would pass that on.
+	var compact bytes.Buffer
+	if json.Compact(&compact, text) != nil {
+		return nil
+	}
+	return payload.JSON(compact.Bytes())
+}
