@@ -18,7 +18,8 @@ import pytest
 import quorus
 from quorus._durable import journal, matching, rules
 from quorus._durable import play as playing
-from quorus._worker.job import running_future
+from quorus._durable.memory import Memory, World
+from quorus._worker.job import Blocked, running_future
 
 SEEDS = range(10)
 
@@ -197,6 +198,98 @@ def test_a_crash_at_any_point_changes_nothing_for_threads(seed, monkeypatch):
     monkeypatch.setattr(rules, "QUIET", 0.005)
     monkeypatch.setattr(journal, "_THREAD_TURN", 0.001)
     crash_everywhere(seed, threads=True)
+
+
+class Deploy(Execution):
+    """A repairable function whose code changes at the crash. `how` says what happens to the node at `place`."""
+
+    def __init__(self, seed, crash, how):
+        super().__init__(seed, crash, shows_ids=True)
+        self.how, self.is_new, self.ways, self.verdicts = how, False, set(), []
+
+    def run(self, nodes, place):
+        async def function(ctx):
+            log = []
+
+            async def step(id, name="a"):
+                seen = list(log)
+                self.check(id, seen, await ctx.with_undo(undo).step(name, self.effect, id, seen, False))
+                log.append(id)
+
+            def wait(id):
+                return [lambda: ctx.wait(id), lambda: ctx.child("child", id), lambda: ctx.receive(f"s{id % 2}", 99)][
+                    id % 3
+                ]()
+
+            async def run(nodes):
+                for kind, parts in nodes:
+                    if kind == "side by side":
+                        await asyncio.gather(*map(run, parts))
+                    elif kind.endswith("race"):
+                        tasks = [asyncio.create_task(wait(id)) for id in parts]
+                        done, others = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                        log.append([task in done for task in tasks])
+                        for task in others if kind == "cancelling race" else ():
+                            task.cancel()
+                    elif kind == "wait":
+                        log.append(str(await wait(parts[0])))
+                    else:
+                        await step(parts[0])
+
+            await run(nodes[:place])
+            if self.is_new and self.how == "patched" and ctx.patched("change"):
+                self.ways.add("new")
+                await step(2000, "new")
+            else:
+                self.ways |= {"old"} if self.is_new else set()
+                await step(1000, "renamed" if self.is_new and self.how == "renamed" else "old")
+                await run(nodes[place : place + 1])
+            await run(nodes[place + 1 :])
+            await step(3000)
+
+        def undo(_): ...
+
+        def attempt(handler, job, memory):
+            ended = execute(handler, job, memory)
+            self.is_new |= self.has_crashed
+            return ended
+
+        def compared(handler, job, memory):
+            if not self.is_new or self.verdicts:
+                return attempt(handler, job, memory)
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(Memory, "append", append)
+                replayed = execute(handler, job._replace(only_replays=True), Memory(World(0)))
+            ended = attempt(handler, job, memory)
+            self.verdicts = [isinstance(replayed, Blocked), isinstance(ended, Blocked)]
+            # This is the rollback.
+            self.is_new = not isinstance(ended, Blocked)
+            return ended if self.is_new else quorus.Released()
+
+        execute, append, play = playing._execute, Memory.append, playing.play
+        signals = [playing.Send(f"s{number % 2}", number, at=number) for number in range(4)]
+        quorus.Worker().task(repairable=True, undo=[undo], children=["child"])(function)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(playing, "_execute", compared)
+            patch.setattr(playing, "play", lambda task: play(task, signals=signals, children={"child": 1}))
+            self.play(function)
+
+
+@pytest.mark.parametrize("how", ["patched", "renamed"])
+@pytest.mark.parametrize("seed", [0, 1, 2, 4])
+def test_code_may_change_at_any_point_and_a_replay_says_whether_it_fits(seed, how):
+    rng = random.Random(seed)
+    nodes = program(rng, itertools.count(1), 1) + program(rng, itertools.count(50), 1)
+    place, ways, verdicts = rng.randrange(len(nodes)), set(), set()
+    for crash in itertools.count():
+        deploy = Deploy(seed, crash, how)
+        deploy.run(nodes, place)
+        if deploy.appends <= crash // 2:
+            break
+        assert len(deploy.ways) <= 1
+        assert len(set(deploy.verdicts)) == 1
+        ways, verdicts = ways | deploy.ways, verdicts | {*deploy.verdicts}
+    assert (ways, verdicts) == (({"old", "new"}, {False}) if how == "patched" else ({"old"}, {False, True}))
 
 
 MISTAKES = {

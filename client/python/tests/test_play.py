@@ -172,7 +172,7 @@ def test_an_attempt_ends_after_its_steps():
     assert (played.failure.type, [entry.name for entry in played.journal]) == ("ZeroDivisionError", ["slow"])
 
 
-def test_a_suspension_cannot_be_caught_and_two_waits_are_refused():
+def test_a_suspension_cannot_be_caught():
     calls = []
 
     def stubborn(ctx):
@@ -183,11 +183,7 @@ def test_a_suspension_cannot_be_caught_and_two_waits_are_refused():
         finally:
             ctx.step("clean", calls.append, ctx.attempt)
 
-    async def twice(ctx):
-        await asyncio.gather(ctx.wait(1), ctx.receive("go"))
-
     assert (play(stubborn).result(), calls) == (None, [2])
-    assert play(twice).failure.type == "InvalidStep"
 
 
 def test_signals_come_in_order_and_a_late_one_stays():

@@ -7,48 +7,19 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import base64
 import hashlib
 import json
 import os
 import sys
 import time
 import uuid
-from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
+from durable_calls import Order, register
+
 import quorus
-
-POLL_EVERY = 0.05
-
-
-@dataclass
-class Order:
-    """The input of the tasks of the scenarios. Each reads some of the fields."""
-
-    notes: str = ""
-    until: str = ""
-    secret: str = ""
-    fail: bool = False
-    type: str = ""
-    message: str = ""
-    retryable: bool = True
-    ms: int = 0
-    calls: Sequence[dict[str, Any]] = ()
-
-    def note(self, line: str) -> str:
-        """Append a line to the notes, and return it."""
-        if self.notes:
-            with Path(self.notes).open("a", encoding="utf-8") as notes:
-                notes.write(f"{line}\n")
-        return line
-
-    def wait(self, ctx: quorus.Context) -> None:
-        """Wait until the file ``until`` exists."""
-        while not Path(self.until).exists():
-            ctx.sleep(POLL_EVERY)
+from quorus.testing import replay
 
 
 def bench(value: quorus.Payload) -> quorus.Payload | None:
@@ -100,48 +71,6 @@ def steps(order: Order, ctx: quorus.Context) -> list[str]:
     order.note(f"waiting {ctx.attempt}")
     order.wait(ctx)
     return [*results, ctx.step("three", order.note, "three")]
-
-
-def release(result: Any, order: Order) -> None:
-    """Undo a step of ``durable``."""
-    order.note(f"undo {result}")
-
-
-def durable(order: Order, ctx: quorus.Context) -> list[Any]:
-    """Make the calls that the input lists, and return their results."""
-    return [make_call(call, order, ctx) for call in order.calls]
-
-
-def make_call(call: dict[str, Any], order: Order, ctx: quorus.Context) -> Any:
-    """Make one call of ``durable``."""
-
-    def step() -> str:
-        name = order.note(call["step"])
-        while "until" in call and not Path(call["until"]).exists():
-            time.sleep(POLL_EVERY)
-        return base64.b64encode(os.urandom(call["bytes"])).decode()[: call["bytes"]] if "bytes" in call else name
-
-    if "step" in call:
-        if call.get("add_undo"):
-            ctx.add_undo(call["step"], release, call["step"])
-        result = (ctx.with_undo(release) if call.get("undo") else ctx).step(call["step"], step)
-        return None if "bytes" in call else result
-    if "receive" in call:
-        signal = ctx.receive(call["receive"], call["ms"] / 1000 if "ms" in call else None)
-        return signal and {"name": signal.name, "value": signal.value}
-    if "child" in call:
-        try:
-            return ctx.child(call["child"], call.get("input"))
-        except quorus.ChildFailed as error:
-            return {"failed": error.type}
-    if "wait" in call:
-        ctx.wait(call["wait"] / 1000)
-    elif "publish" in call:
-        ctx.publish(call["publish"], call.get("value"))
-    else:
-        order.note(f"holding {ctx.attempt}")
-        Order(until=call["hold"]).wait(ctx)
-    return None
 
 
 class GameDay:
@@ -229,7 +158,7 @@ def work(arguments: argparse.Namespace, encryption: quorus.Encryption | None) ->
     worker = quorus.Worker(queues=arguments.queue, concurrency=arguments.concurrency, name=name, encryption=encryption)
     for function in (bench, echo, fail, reveal, hold, block, steps):
         worker.task(function)
-    worker.task(undo=[release], children=["conformance-child"])(durable)
+    register(worker)
     worker.task("chaos.work")(GameDay(worker, arguments.ledger).work)
     worker.run()
 
@@ -242,6 +171,26 @@ def call(arguments: argparse.Namespace, client: quorus.Client) -> None:
         case "start":
             value = json.loads(sys.stdin.buffer.read())
             client.start(arguments.workflow, value, run_id=arguments.run_id, request_id=arguments.request_id)
+        case "start-function":
+            function, value = register(quorus.Worker()), json.loads(sys.stdin.buffer.read())
+            timeout = arguments.timeout_ms
+            workflow = quorus.Workflow.of(function, timeout=f"{timeout}ms") if timeout else function
+            client.start(workflow, value, run_id=arguments.run_id)
+        case "signal-with-start":
+            given = json.loads(sys.stdin.buffer.read())
+            signal = {"name": arguments.name, "value": given["value"], "signal_id": arguments.signal_id}
+            client.signal_with_start(arguments.workflow, given["input"], run_id=arguments.run_id, **signal)
+        case "ask":
+            value = json.loads(sys.stdin.buffer.read())
+            print(
+                json.dumps({"reply": client.run(arguments.run_id).ask(arguments.name, value, id=arguments.signal_id)})
+            )
+        case "replay":
+            try:
+                replay(register(quorus.Worker()), client.run(arguments.run_id))
+                print(json.dumps({"fits": True}))
+            except AssertionError as error:
+                print(json.dumps({"fits": False, "message": str(error)}))
         case "result":
             try:
                 print(json.dumps({"status": "succeeded", "output": client.run(arguments.run_id).result()}))
@@ -265,11 +214,16 @@ def main() -> None:
     worker.add_argument("--concurrency", type=int, default=16)
     worker.add_argument("--ledger", type=Path)
     commands.add_parser("apply")
-    start = commands.add_parser("start")
-    for name in ("workflow", "run_id", "request_id"):
-        start.add_argument(name)
-    for name in ("result", "watch", "cancel"):
-        commands.add_parser(name).add_argument("run_id")
+    usages = {
+        "start": "workflow run_id request_id",
+        "start-function": "run_id timeout_ms?",
+        "signal-with-start": "workflow run_id name signal_id",
+        "ask": "run_id name signal_id?",
+    }
+    for name, usage in (usages | dict.fromkeys(("result", "watch", "cancel", "replay"), "run_id")).items():
+        command = commands.add_parser(name)
+        for word in usage.split():
+            command.add_argument(word.removesuffix("?"), nargs="?" if word.endswith("?") else None)
     arguments = parser.parse_args()
 
     keys, fields = os.environ.get("QUORUS_ENCRYPTION_KEYS"), os.environ.get("QUORUS_ENCRYPT", "")
@@ -280,8 +234,8 @@ def main() -> None:
         else:
             with quorus.Client(encryption=encryption) as client:
                 call(arguments, client)
-    except quorus.ApiError as error:
-        print(json.dumps({"error": error.reason}))
+    except (quorus.ApiError, quorus.AskFailed) as error:
+        print(json.dumps({"error": error.reason if isinstance(error, quorus.ApiError) else str(error)}))
         sys.exit(str(error))
 
 

@@ -7,10 +7,12 @@ A :class:`Worker` executes tasks with your functions. A :class:`Client` or :clas
 from quorus._client.asynchronous import AsyncClient, AsyncRunHandle
 from quorus._client.blocking import Client, RunHandle
 from quorus._client.models import Applied, Event, Failure, JournalEntry, LogLine, Logs, Principal, Run, StepState
+from quorus._durable.handles import AsyncChildHandle, ChildHandle
 from quorus._durable.waits import Signal
 from quorus._encryption import Encryption
 from quorus._errors import (
     ApiError,
+    AskFailed,
     Cancelled,
     CheckpointRefused,
     ChildFailed,
@@ -20,6 +22,7 @@ from quorus._errors import (
     Released,
     RunFailed,
     StepFailed,
+    StepInterrupted,
     TaskError,
     Unavailable,
     Violation,
@@ -27,7 +30,8 @@ from quorus._errors import (
 from quorus._secrets.provider import Secrets
 from quorus._values import Payload
 from quorus._version import __version__
-from quorus._worker.context import AsyncContext, BaseContext, Context, LogHandler
+from quorus._worker.base_context import BaseContext, LogHandler
+from quorus._worker.context import AsyncContext, Context
 from quorus._worker.job import Cancellation
 from quorus._worker.worker import Worker
 from quorus._workflow.builder import Container, Scope, Step, StepTemplate, Workflow
@@ -38,6 +42,8 @@ from quorus._workflow.trigger import Trigger
 __all__ = [
     "ApiError",
     "Applied",
+    "AskFailed",
+    "AsyncChildHandle",
     "AsyncClient",
     "AsyncContext",
     "AsyncRunHandle",
@@ -46,6 +52,7 @@ __all__ = [
     "Cancelled",
     "CheckpointRefused",
     "ChildFailed",
+    "ChildHandle",
     "Client",
     "ConfigError",
     "Container",
@@ -72,6 +79,7 @@ __all__ = [
     "Signal",
     "Step",
     "StepFailed",
+    "StepInterrupted",
     "StepState",
     "StepTemplate",
     "TaskError",
@@ -87,6 +95,7 @@ __all__ = [
 # Tracebacks show the names under which programs catch these.
 for _error in (
     ApiError,
+    AskFailed,
     Cancelled,
     CheckpointRefused,
     ChildFailed,
@@ -96,6 +105,7 @@ for _error in (
     Released,
     RunFailed,
     StepFailed,
+    StepInterrupted,
     TaskError,
     Unavailable,
 ):

@@ -133,6 +133,10 @@ class Cipher:
         """Encrypt a checkpoint or the result of a step as a whole, unless values are only decrypted."""
         return Cipher(self._keys, [()]).encrypt(payload) if self._paths else payload
 
+    def encrypt_reply(self, payload: Payload) -> Payload:
+        """Encrypt a reply, whose fields are inside of its member ``value``."""
+        return Cipher(self._keys, [path and ("value", *path) for path in self._paths]).encrypt(payload)
+
     def decrypt(self, payload: Payload) -> Payload:
         """Decrypt all encrypted values in a payload."""
         if payload.encoding.startswith(_OPAQUE):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from quorus._client.models import Run
+    from quorus._values import Payload
 
 
 class QuorusError(Exception):
@@ -101,6 +102,23 @@ class RunFailed(QuorusError):
         return f"run {self.run.id!r} {how}{why}"
 
 
+class AskFailed(QuorusError):
+    """A function has replied with an error, or its run has ended without a reply.
+
+    Attributes:
+        type: That of the error. ``NoReply`` if the run has ended, and ``InvalidSignal`` if the value did not fit.
+        message: A sentence for people.
+    """
+
+    def __init__(self, type: str, message: str) -> None:
+        super().__init__(type, message)
+        self.type = type
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"{self.type}: {self.message}" if self.message else self.type
+
+
 class TaskError(QuorusError):
     """Raise this in a task function to choose how the attempt fails.
 
@@ -156,6 +174,10 @@ class StepFailed(TaskError):
     step: str = ""
 
 
+class StepInterrupted(StepFailed):
+    """An earlier attempt has begun a step that is at most once, and has not recorded its end."""
+
+
 class ChildFailed(TaskError):
     """A child run has no result. ``type``, ``message`` and ``details`` are those of its failure.
 
@@ -164,6 +186,21 @@ class ChildFailed(TaskError):
     """
 
     run_id: str = ""
+
+
+class Mistake(TaskError):
+    """An error that other code can repair. It blocks a repairable function, and fails any other for good."""
+
+    def __init__(self, type: str, message: str, *, nothing_done: bool = False) -> None:
+        super().__init__(type, message, retryable=False, nothing_done=nothing_done)
+
+
+class Continued(BaseException):
+    """Ends a round of a function."""
+
+    def __init__(self, input: Payload) -> None:
+        super().__init__(input)
+        self.input = input
 
 
 class Suspended(BaseException):

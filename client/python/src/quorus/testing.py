@@ -1,4 +1,8 @@
-"""Helps to test: :func:`play` runs a function in memory, and :class:`DevCluster` starts real nodes."""
+"""Helps to test.
+
+:func:`play` runs a function in memory, :func:`replay` checks it against real journals, and :class:`DevCluster` starts
+real nodes.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +24,11 @@ from quorus._client.asynchronous import AsyncClient
 from quorus._client.blocking import Client
 from quorus._client.nodes import Connection
 from quorus._durable.play import Played, Send, play
+from quorus._durable.replay import replay
 from quorus._errors import ConfigError, Unavailable
 from quorus._worker.worker import Worker
 
-__all__ = ["DevCluster", "Played", "Send", "play"]
+__all__ = ["DevCluster", "Played", "Send", "play", "replay"]
 
 _START_TIMEOUT = 120.0
 _STOP_TIMEOUT = 30.0

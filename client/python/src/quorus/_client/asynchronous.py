@@ -18,9 +18,10 @@ from quorus._client.models import Applied, Event, JournalEntry, Logs, Principal,
 from quorus._client.nodes import Cluster, Connection
 from quorus._client.session import Session
 from quorus._client.transport import Transport
+from quorus._durable import replies
 from quorus._durable.entries import fitting
 from quorus._encryption import Encryption, cipher_of
-from quorus._errors import ApiError, ConfigError, QuorusError, RunFailed
+from quorus._errors import ApiError, AskFailed, ConfigError, QuorusError, RunFailed
 from quorus._files import StrPath, read_text
 from quorus._proto import Message, method, word
 from quorus._workflow.builder import FUNCTION_LABEL, Workflow
@@ -56,7 +57,8 @@ class AsyncClient:
         namespace = namespace or os.environ.get("QUORUS_NAMESPACE") or "default"
         self._session = Session(transport, namespace, principal, cipher_of(encryption))
         self._revision = 0
-        self._started: dict[tuple[str, str], list[str]] = {}
+        self._started: dict[tuple[str, str], tuple[list[str], int]] = {}
+        """For each function that this client has started: the definitions that it has applied, and the version."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -83,7 +85,7 @@ class AsyncClient:
             raise ValueError(f"a str is the text of a definition; to apply the file, pass Path({workflow!r})")
         else:
             text, name = workflow, ""
-        return await self._apply(text, name, self._session.namespace)
+        return await self._apply(text, name, self._session.namespace, {})
 
     async def _apply_trigger(self, trigger: Trigger) -> Applied:
         namespace = trigger.namespace or self._session.namespace
@@ -93,8 +95,8 @@ class AsyncClient:
             logger.warning("trigger %s: %s", trigger.name, warning)
         return Applied(trigger.name, namespace, 0, answer.trigger.digest, answer.changed, warnings)
 
-    async def _apply_built(self, workflow: Workflow, namespace: str) -> Applied:
-        if workflow._is_function:
+    async def _apply_built(self, workflow: Workflow, namespace: str, **flags: bool) -> Applied:
+        if workflow._function:
             try:
                 found = await self._session.within(namespace).call("WorkflowService/GetWorkflow", name=workflow.name)
             except ApiError as error:
@@ -106,31 +108,34 @@ class AsyncClient:
                         f"the workflow {workflow.name!r} was not made for a function, so it is not replaced; start it "
                         "by its name, or give the task another type"
                     )
-        return await self._apply(workflow.to_json(namespace), workflow.name)
+        return await self._apply(workflow.to_json(namespace), workflow.name, "default", flags)
 
-    async def _apply_for_start(self, workflow: Workflow, namespace: str) -> ApiError | None:
-        """Apply the workflow of a function, unless this client has done so. Return the refusal if it may not."""
+    async def _apply_for_start(self, workflow: Workflow, namespace: str) -> int | ApiError:
+        """Return the version of a function's workflow. Apply it unless this client has, or return the refusal."""
         all_of_them = list(workflow._with_children(set()))
         texts = [one.to_json(namespace) for one in all_of_them]
-        if self._started.get((namespace, workflow.name)) != texts:
+        known, version = self._started.get((namespace, workflow.name), ([], 0))
+        if known != texts:
             try:
                 for one in all_of_them:
-                    await self._apply_built(one, namespace)
+                    keep_latest = one is workflow and workflow._has_options()
+                    applied = await self._apply_built(one, namespace, reuse_version=True, keep_latest=keep_latest)
             except ApiError as error:
                 if error.code not in ("PERMISSION_DENIED", "FAILED_PRECONDITION"):
                     raise
                 return error
-            self._started[namespace, workflow.name] = texts
-        return None
+            version = applied.version
+            self._started[namespace, workflow.name] = texts, version
+        return version
 
-    async def _apply(self, text: str, name: str, namespace: str = "default") -> Applied:
+    async def _apply(self, text: str, name: str, namespace: str, flags: Mapping[str, bool]) -> Applied:
         """Apply a text. It gets the namespace unless it names one."""
         source = {"text": text, "name": name}
         try:
             # Nodes of 0.3.0 ignore the namespace. While a cluster is upgraded, one may get only the second call.
             for dry_run in (False,) if namespace == "default" else (True, False):
                 answer = await self._session.call(
-                    "WorkflowService/ApplyWorkflow", source=source, namespace=namespace, dry_run=dry_run
+                    "WorkflowService/ApplyWorkflow", source=source, namespace=namespace, dry_run=dry_run, **flags
                 )
                 if namespace != "default" and not answer.workflow.workflow.metadata.namespace:
                     raise ConfigError(
@@ -170,27 +175,66 @@ class AsyncClient:
         traceparent: str | None = None,
     ) -> AsyncRunHandle:
         """See :meth:`Client.start`."""
+        conflict = f"CONFLICT_POLICY_{on_conflict.upper()}"
+        fields = {"run_id": run_id, "labels": labels, "on_conflict": conflict}
+        return await self._start(workflow, input, request_id, version, on_reuse, traceparent, fields)
+
+    async def signal_with_start(
+        self,
+        workflow: Workflow | Callable[..., object] | str,
+        input: object = None,
+        *,
+        run_id: str,
+        name: str,
+        value: object = None,
+        signal_id: str | None = None,
+        version: int | None = None,
+        labels: Mapping[str, str] | None = None,
+        on_reuse: OnReuse = "allow",
+        traceparent: str | None = None,
+    ) -> AsyncRunHandle:
+        """See :meth:`Client.signal_with_start`."""
+        # With this request id, a repeated call starts no second run after the first has ended.
+        request_id = signal_id and str(uuid.uuid5(uuid.NAMESPACE_URL, f"quorus:{run_id}/{name}/{signal_id}"))
+        signal_id = signal_id or str(uuid.uuid4())
+        signal = {"name": name, "signal_id": signal_id, "payload": self._session.write(value, signal_id)}
+        fields = {"run_id": run_id, "labels": labels}
+        return await self._start(workflow, input, request_id, version, on_reuse, traceparent, fields, signal)
+
+    async def _start(
+        self,
+        workflow: Workflow | Callable[..., object] | str,
+        input: object,
+        request_id: str | None,
+        version: int | None,
+        on_reuse: OnReuse,
+        traceparent: str | None,
+        fields: Mapping[str, Any],
+        signal: Mapping[str, Any] | None = None,
+    ) -> AsyncRunHandle:
         session, request_id = self._session, request_id or str(uuid.uuid4())
         workflow, refusal = Workflow.of(workflow) if callable(workflow) else workflow, None
         if isinstance(workflow, Workflow):
             session = session.within(workflow.namespace or session.namespace)
-            if workflow._is_function and version is None:
-                refusal = await self._apply_for_start(workflow, session.namespace)
+            if workflow._function and version is None:
+                applied = await self._apply_for_start(workflow, session.namespace)
+                version, refusal = (None, applied) if isinstance(applied, ApiError) else (applied, None)
             workflow = workflow.name
+        start = {
+            "workflow": workflow,
+            "workflow_version": version,
+            "input": session.write(input, request_id),
+            "request_id": request_id,
+            "on_reuse": f"REUSE_POLICY_{on_reuse.upper()}",
+            "min_revision": self._revision,
+            **fields,
+            **({"traceparent": traceparent} if traceparent else _tracing.headers()),
+        }
         try:
-            answer = await session.call(
-                "RunService/StartRun",
-                workflow=workflow,
-                workflow_version=version,
-                input=session.write(input, request_id),
-                run_id=run_id,
-                request_id=request_id,
-                labels=labels,
-                on_conflict=f"CONFLICT_POLICY_{on_conflict.upper()}",
-                on_reuse=f"REUSE_POLICY_{on_reuse.upper()}",
-                min_revision=self._revision,
-                **({"traceparent": traceparent} if traceparent else _tracing.headers()),
-            )
+            if signal:
+                answer = await session.call("LifecycleService/SignalWithStartRun", start=start, **signal)
+            else:
+                answer = await session.call("RunService/StartRun", **start)
         except ApiError as error:
             self._started.pop((session.namespace, workflow), None)
             raise (refusal if refusal and error.code == "NOT_FOUND" else error) from None
@@ -321,6 +365,42 @@ class AsyncRunHandle:
         signal_id = signal_id or str(uuid.uuid4())
         payload = self._session.write(value, signal_id)
         await self._change("LifecycleService/SignalRun", name=name, signal_id=signal_id, payload=payload)
+
+    @overload
+    async def ask(
+        self, name: str, value: object = None, *, type: type[T], id: str | None = None, timeout: float | None = None
+    ) -> T: ...
+    @overload
+    async def ask(
+        self, name: str, value: object = None, *, type: Any = Any, id: str | None = None, timeout: float | None = None
+    ) -> Any: ...
+    async def ask(
+        self, name: str, value: object = None, *, type: Any = Any, id: str | None = None, timeout: float | None = None
+    ) -> Any:
+        """See :meth:`RunHandle.ask`."""
+        try:
+            return replies.value_in(await asyncio.wait_for(self._ask(name, value, id), timeout), type)
+        except asyncio.TimeoutError:
+            raise TimeoutError(f"run {self.id!r} has not replied within {timeout} s, and may still do so") from None
+
+    async def _ask(self, name: str, value: object, id: str | None) -> Any:
+        uid, first, is_repeatable = self.uid, 1, bool(id)
+        if not id:
+            run = (await self._session.call("RunService/GetRun", run_id=self.id, run_uid=uid)).run
+            uid, first, id = run.run_uid, run.sequence + 1, str(uuid.uuid4())
+        try:
+            await self.signal(name, value, signal_id=id)
+        except ApiError as error:
+            # The run may have replied to an earlier call with this id.
+            if error.reason != "RUN_ENDED" or not is_repeatable:
+                raise
+        async with contextlib.aclosing(self._session.watch(self.id, uid, first)) as answers:
+            async for answer in answers:
+                for event in answer.events:
+                    if _publishes(event, replies.NAME) and event.journal.signal_id == id:
+                        await self._session.fetch([event.payload])
+                        return await self._shown(event.payload, Any, uid)
+        raise AskFailed("NoReply", f"run {self.id!r} has ended without a reply to `{name}`")
 
     async def approve(self, step: str, reason: str = "") -> None:
         """See :meth:`RunHandle.approve`."""

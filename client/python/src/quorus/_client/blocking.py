@@ -106,7 +106,7 @@ class Client:
 
         Args:
             workflow: A workflow that was applied, or its name. Or a registered function, whose workflow is applied
-                first if the key allows that.
+                first if the key allows that. The run gets that version, and no other caller's runs change.
             input: Any value that can be converted to JSON, also a dataclass or a pydantic model.
             run_id: Default: one that is derived from the request id.
             request_id: A later call with the same id returns the same run, for 7 days. Default: a random one.
@@ -124,6 +124,38 @@ class Client:
             version=version,
             labels=labels,
             on_conflict=on_conflict,
+            on_reuse=on_reuse,
+            traceparent=traceparent,
+        )
+        return RunHandle(background.run(starting))
+
+    def signal_with_start(
+        self,
+        workflow: Workflow | Callable[..., object] | str,
+        input: object = None,
+        *,
+        run_id: str,
+        name: str,
+        value: object = None,
+        signal_id: str | None = None,
+        version: int | None = None,
+        labels: Mapping[str, str] | None = None,
+        on_reuse: OnReuse = "allow",
+        traceparent: str | None = None,
+    ) -> RunHandle:
+        """Signal the open run with this id, or start one that has the signal. Both happen in one step.
+
+        ``name``, ``value`` and ``signal_id`` are as in :meth:`RunHandle.signal`, and the others as in :meth:`start`.
+        """
+        starting = self._client.signal_with_start(
+            workflow,
+            input,
+            run_id=run_id,
+            name=name,
+            value=value,
+            signal_id=signal_id,
+            version=version,
+            labels=labels,
             on_reuse=on_reuse,
             traceparent=traceparent,
         )
@@ -215,6 +247,27 @@ class RunHandle:
     def signal(self, name: str, value: object = None, *, signal_id: str | None = None) -> None:
         """Send a signal. Signals with the same ``signal_id`` count once."""
         background.run(self._handle.signal(name, value, signal_id=signal_id))
+
+    @overload
+    def ask(
+        self, name: str, value: object = None, *, type: type[T], id: str | None = None, timeout: float | None = None
+    ) -> T: ...
+    @overload
+    def ask(
+        self, name: str, value: object = None, *, type: Any = Any, id: str | None = None, timeout: float | None = None
+    ) -> Any: ...
+    def ask(
+        self, name: str, value: object = None, *, type: Any = Any, id: str | None = None, timeout: float | None = None
+    ) -> Any:
+        """Send a signal, wait until the function calls ``ctx.reply``, and return that value as ``type``.
+
+        A later call with the same ``id`` sends no second signal, and gets the same reply.
+
+        Raises:
+            AskFailed: The reply is an error, or the run has ended without one.
+            TimeoutError: No reply has come within ``timeout`` seconds. The signal stays.
+        """
+        return background.run(self._handle.ask(name, value, type=type, id=id, timeout=timeout))
 
     def approve(self, step: str, reason: str = "") -> None:
         """Approve a step that waits for an approval."""

@@ -85,6 +85,7 @@ class Run:
         uid: Never reused, even when the id is.
         status: Such as ``running``, ``needs_attention``, ``succeeded``, ``failed``, ``cancelled`` or ``terminated``.
         steps: The steps by their ids. Of the items of a ``for_each``, only those that have not succeeded.
+        blocked: True while one of its functions waits for other code.
     """
 
     id: str
@@ -102,6 +103,7 @@ class Run:
     paused: bool
     started_at: datetime | None
     ended_at: datetime | None
+    blocked: bool = False
 
     @property
     def has_ended(self) -> bool:
@@ -111,10 +113,11 @@ class Run:
 
 @dataclass(frozen=True)
 class JournalEntry:
-    """A call of a durable function that has ended.
+    """An entry in the journal of a durable function.
 
     Attributes:
-        kind: ``step``, ``wait`` or ``publish``.
+        kind: ``step``, ``wait`` or ``publish`` for the end of a call. Otherwise ``begin``, ``cancel``, ``patch``,
+            ``retry`` or ``stop``.
         value: The result of a step, the value of a signal, the output of a child run, or the published value.
         undo: The name of the function that undoes the call.
         signal: The signal that has ended a wait. Empty if its time had come.
@@ -220,6 +223,7 @@ def run_from(run: Message, read: Read) -> Run:
         paused=run.paused,
         started_at=_time(run, "started_at"),
         ended_at=_time(run, "ended_at"),
+        blocked=run.blocked,
     )
 
 

@@ -26,11 +26,11 @@ class Session:
         self.transport = transport
         self.namespace = namespace
         self._principal = principal
-        self._cipher = cipher
+        self.cipher = cipher
 
     def within(self, namespace: str) -> Session:
         """Return a session for another namespace, with the same connections."""
-        return Session(self.transport, namespace, self._principal, self._cipher)
+        return Session(self.transport, namespace, self._principal, self.cipher)
 
     def request(self, name: str, /, **fields: Any) -> Message:
         """Make the request of a method. It gets the namespace, the principal, and an id that makes it repeatable."""
@@ -56,14 +56,14 @@ class Session:
         if value is None:
             return None
         payload = encode(value)
-        return (self._cipher.encrypt(payload, request_id.encode()) if self._cipher else payload)._asdict()
+        return (self.cipher.encrypt(payload, request_id.encode()) if self.cipher else payload)._asdict()
 
     def read(self, message: Message, kind: Any = Any) -> Any:
         """Convert the payload of an answer. Values whose keys are not there stay encrypted."""
         payload = Payload(message.data, message.encoding or "json")
-        if self._cipher:
+        if self.cipher:
             with contextlib.suppress(EncryptionError):
-                payload = self._cipher.decrypt(payload)
+                payload = self.cipher.decrypt(payload)
         return decode(payload, kind)
 
     async def get_run(self, run_id: str, uid: str) -> Message:

@@ -6,18 +6,28 @@ import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias
 
 from quorus._durable.tags import without_tags
 from quorus._errors import TaskError
 from quorus._values import Payload, encode, to_json
 
-Kind: TypeAlias = Literal["step", "wait", "publish"]
+Kind: TypeAlias = Literal["step", "wait", "publish", "begin", "cancel", "patch", "retry", "stop"]
+
+FORMAT = 6
+"""The format of the cluster that the other kinds than steps, waits and publications need."""
 
 NULL = Payload(b"null")
 
 _MEMBER = "quorus.steps"
 _NAME_BYTES_MAX = 200
+
+
+class Options(NamedTuple):
+    """The options of a function, with the names that they have in the API."""
+
+    repairable: bool = False
+    tidies_up: bool = False
 
 
 @dataclass(frozen=True)
@@ -37,6 +47,9 @@ class Entry:
     signal: str = ""
     sender: str = ""
     child_run_id: str = ""
+    begin: int = 0
+    child: str = ""
+    signal_id: str = ""
 
 
 @dataclass(frozen=True)
@@ -52,11 +65,10 @@ class Wait:
 
 @dataclass(frozen=True)
 class Suspension:
-    """The end of an attempt that waits. ``entry`` is the beginning of the entry that will end the wait."""
+    """The end of an attempt that waits. Each open wait comes with the beginning of the entry that will end it."""
 
     journal_length: int
-    entry: Entry
-    wait: Wait
+    waits: Sequence[tuple[Entry, Wait]]
 
 
 def fitting(name: str) -> str:

@@ -6,11 +6,35 @@ import contextlib
 import functools
 import hashlib
 import re
+import sys
 from collections.abc import Iterator
 from typing import Any
 
-from quorus._errors import StepFailed, TaskError
+from quorus._errors import Mistake, StepFailed, TaskError
 from quorus._values import Payload, decode, encode
+
+_MISTAKES = (
+    ArithmeticError,
+    AssertionError,
+    AttributeError,
+    ImportError,
+    LookupError,
+    NameError,
+    NotImplementedError,
+    RecursionError,
+    SyntaxError,
+    TypeError,
+)
+"""The errors of a step that another attempt of the same code would not repair."""
+
+
+def needs_other_code(error: BaseException) -> bool:
+    """True if a repairable function that ends with this error is blocked."""
+    if sys.version_info >= (3, 11) and isinstance(error, BaseExceptionGroup):  # noqa: F821
+        return any(map(needs_other_code, error.exceptions))
+    if isinstance(error, StepFailed):
+        return isinstance(error, _MISTAKES)
+    return isinstance(error, Mistake) or not isinstance(error, TaskError)
 
 
 def failure_of(error: BaseException) -> TaskError:

@@ -6,11 +6,9 @@ callbacks of its event loop. The worker calls back under its own lock, so those 
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import dataclasses
-import functools
-import inspect
+import math
 import os
 import threading
 import time
@@ -20,34 +18,38 @@ from contextvars import ContextVar
 from typing import Any, NoReturn
 
 from quorus import _tracing
-from quorus._durable import compat, results, tags, timers
-from quorus._durable.entries import NULL, Entry, Kind, Suspension, Wait, checkpoint_of, fitting, steps_in
+from quorus._durable import compat, results, tags, waits
+from quorus._durable.entries import FORMAT, NULL, Entry, Kind, Suspension, Wait, checkpoint_of, fitting, steps_in
 from quorus._durable.failures import class_digest, failure_of, step_failed
 from quorus._durable.marks import Mark, Marker, Origin
 from quorus._durable.matching import Call
-from quorus._durable.rules import ABANDONED, Rules, entry_of
-from quorus._errors import Cancelled, CheckpointRefused, StepFailed, Suspended, TaskError
+from quorus._durable.polling import Polling
+from quorus._durable.rules import Rules, entry_of
+from quorus._errors import Cancelled, CheckpointRefused, Mistake, StepFailed, StepInterrupted, Suspended, TaskError
 from quorus._values import Payload, to_json
 from quorus._worker.job import Job, Reporter
 from quorus._worker.lines import TEXT_BYTES_MAX, cut
 
+_MIGRATE = "Declare it, apply the workflow, and move open runs to that version with `quorus runs migrate`"
 _APPEND_BYTES = 1024 * 1024
 """Encryption makes values larger, and an append may have 3 MiB."""
-_TURNS = 30
-"""On a busy event loop, woken code counts as blocked after this many turns without a call."""
 _THREAD_TURN = 0.02
 """Seconds that a woken thread has to make its next call, before another one gets an entry."""
-_LOOK_EVERY = 0.05
+LOOK_EVERY = 0.05
 
-_current_step: ContextVar[str | None] = ContextVar("quorus_step", default=None)
-_current_journal: ContextVar[Journal | None] = ContextVar("quorus_journal", default=None)
+current_step: ContextVar[str | None] = ContextVar("quorus_step", default=None)
 
 
 class Journal:
-    """The calls of one attempt. After a mistake no step is called, and the attempt fails even if it was caught."""
+    """The calls of one attempt. After a mistake no step is called, and the attempt fails even if it was caught.
+
+    Attributes:
+        suspension: What the function waits for, if that has ended the attempt.
+    """
 
     def __init__(self, job: Job, reporter: Reporter, undo: Collection[str]) -> None:
         self.mistake: TaskError | None = None
+        self.suspension: Suspension | None = None
         self._job = job
         self._reporter = reporter
         self._undo = undo
@@ -56,22 +58,38 @@ class Journal:
         # function that has a journal goes on as it began.
         self._is_compat = compat.is_wanted() and not job.journal and not job.undo
         self._has_journal = job.task.has_journal and not self._is_compat
-        self._rules = Rules(job.journal, self._older or (), keeps_failures=self._has_journal)
+        self._has_begins = self._has_journal and job.task.format >= FORMAT
+        self._rules = Rules(
+            job.journal, self._older or (), keeps_failures=self._has_journal, has_begins=self._has_begins
+        )
         self._marker = Marker(job.mask, job.key)
         self._lock = threading.RLock()
         self._pid = os.getpid()
         self._trace = _tracing.current()
         self._has_own_checkpoint = self._is_over = self._is_broken = False
         self._storing: tuple[Future[None], int] | None = None
-        self._wakers: dict[Call | None, Callable[[], object]] = {}
+        self._polling: Polling | None = None
+        self._wakers: dict[Call | None, list[Callable[[], object]]] = {}
         self._errors: dict[Call, BaseException] = {}
         self._raised: list[tuple[StepFailed, Call]] = []
         self._active_at = time.monotonic()
+        self._polls_until = self._active_at + (job.task.attempt_timeout_ms / 2000 or math.inf)
 
     @property
-    def suspension(self) -> Suspension | None:
-        """What the function waits for, if that has ended the attempt."""
-        return self._rules.suspension
+    def is_replaying(self) -> bool:
+        """True if an earlier attempt has executed the code that runs now."""
+        with self._lock:
+            return self._rules.is_replaying
+
+    @property
+    def is_tidying(self) -> bool:
+        """True if the step was cancelled, and this attempt is for tidying up."""
+        return any(entry.kind == "stop" for entry in self._job.journal)
+
+    @property
+    def lacks_calls(self) -> bool:
+        """True if the function has not made all recorded calls."""
+        return self._rules.missing() is not None
 
     @property
     def has_undo(self) -> bool:
@@ -89,29 +107,88 @@ class Journal:
                 self.fail("InvalidStep", "ctx.checkpoint would replace the results of ctx.step; use one of the two")
             self._has_own_checkpoint = True
 
-    def make(self, kind: Kind, name: str, given: Iterable[object], undo: str = "", wait: Wait | None = None) -> Call:
+    def make(
+        self,
+        kind: Kind,
+        name: str,
+        given: Iterable[object],
+        undo: str = "",
+        wait: Wait | None = None,
+        *,
+        is_once: bool = False,
+        is_started: bool = False,
+        reply_to: str = "",
+        has_effect: bool = False,
+    ) -> Call:
         """Make a call. ``given`` are the values that tell it from others with the same name."""
-        if os.getpid() != self._pid:
-            raise TaskError("InvalidStep", "a forked process can't use the context of its parent", retryable=False)
         name = fitting(self._job.mask.text(name))
+        with self._calling(f"the {kind} `{name}`"):
+            self._check(kind, name, undo)
+            if is_once or is_started:
+                self.need_format(f"`{name}` is at most once" if is_once else "ctx.start_child is called")
+            call = Call(kind, name, self._marker.mark(self._origin(), given), undo, wait, is_started, is_once=is_once)
+            call.reply_to = reply_to
+            # The cluster learns from the first entry that the function tidies up.
+            options = self._job.options
+            is_first = options.tidies_up and not self._rules.entries
+            is_needed = is_once or is_first or (options.repairable and bool(undo))
+            call.needs_begin = has_effect and is_needed and self._has_begins
+            self._rules.make(call)
+            if wait and wait.child and call.is_new and not call.begin and (options.repairable or is_started):
+                self._check_child(wait.child)
+            if is_started:
+                self._rules.start(call)
+                self._pump()
+            if call.state == "stopped":
+                raise self._cancellation()
+            return call
+
+    def cancel(self, call: Call) -> None:
+        """Cancel a child run."""
+        with self._calling(f"the cancellation of `{call.name}`"):
+            self._rules.cancel(call)
+            self._pump()
+
+    def patched(self, name: str) -> bool:
+        """True if the function takes the new way of a patch."""
+        name = fitting(self._job.mask.text(name))
+        with self._calling(f"the patch `{name}`"):
+            self.need_format("ctx.patched is called")
+            if self._origin() is not Origin.MAIN:
+                remedy = "ask in the function itself, and pass the answer on"
+                self.fail("InvalidStep", f"another task or thread asks for the patch `{name}`; {remedy}")
+            is_patched = self._rules.patched(name, self._reporter.now())
+            self._pump()
+            return is_patched
+
+    def check_next_round(self) -> None:
+        """Raise unless the function may continue with a new input."""
+        with self._calling("ctx.continue_with"):
+            self.need_format("ctx.continue_with is called")
+            if self.is_tidying:
+                raise self._cancellation()
+
+    @contextlib.contextmanager
+    def _calling(self, what: str) -> Iterator[None]:
+        """Surround the making of a call."""
+        if os.getpid() != self._pid:
+            raise Mistake("InvalidStep", "a forked process can't use the context of its parent")
         with self._lock:
+            self._end_polling()
             if self.mistake:
                 raise self.mistake
             if self._is_over or self.suspension:
                 raise self._refusal()
-            self._check(kind, name, undo)
-            call = Call(kind, name, self._marker.mark(self._origin(), given), undo, wait)
+            if (outer := current_step.get()) is not None:
+                self.fail("InvalidStep", f"{what} is called inside of the step `{outer}`; steps can't nest")
             with self._checked():
-                self._rules.make(call)
+                yield
             self._note_call()
             if self.mistake:
                 raise self.mistake
-            return call
 
     def _check(self, kind: Kind, name: str, undo: str) -> None:
         task = self._job.task
-        if (outer := _current_step.get()) is not None:
-            self.fail("InvalidStep", f"the {kind} `{name}` is called inside of the step `{outer}`; steps can't nest")
         if self._older is None or self._has_own_checkpoint:
             self.fail(
                 "InvalidStep",
@@ -119,25 +196,55 @@ class Journal:
                 "this worker has no keys",
             )
         if (undo or kind != "step") and not self._has_journal:
-            needed = f"a worker without {compat.VARIABLE}" if self._is_compat else "a cluster with format 5"
-            self.fail("InvalidStep", f"`{name}` waits, publishes or has an undo, which needs {needed}")
+            self.fail("InvalidStep", f"`{name}` waits, publishes or has an undo, which needs {self._needed(5)}")
         if undo and undo not in self._undo:
             self.fail("InvalidStep", f"`{undo}` undoes `{name}`, so declare it: @worker.task(undo=[{undo}])")
         if undo and not task.has_compensation:
             remedy = f'compensate: {{task: {{type: {task.type}.undo}}, with: "${{self.with}}"}}'
-            self.fail("InvalidStep", f"`{name}` has an undo, so the step `{task.step}` needs `{remedy}`")
+            self.fail("InvalidStep", f"`{name}` has an undo, so the step `{task.step}` needs `{remedy}`. {_MIGRATE}")
+
+    def _check_child(self, name: str) -> None:
+        task = self._job.task
+        if self._has_begins and name not in task.children:
+            self.fail("InvalidStep", f"`{name}` is not among the `children` of the step `{task.step}`. {_MIGRATE}")
+
+    def need_format(self, why: str) -> None:
+        """Fail unless the cluster takes all kinds of entries."""
+        if not self._has_begins:
+            self.fail("InvalidStep", f"{why}, which needs {self._needed(FORMAT)}")
+
+    def _needed(self, format: int) -> str:
+        return f"a worker without {compat.VARIABLE}" if self._is_compat else f"a cluster with format {format}"
 
     def fail(self, kind: str, message: str) -> NoReturn:
-        """Fail for good, whatever the function catches."""
+        """End the attempt with a mistake, whatever the function catches."""
         with self._lock:
-            self.mistake = self.mistake or TaskError(kind, message, retryable=False)
+            self.mistake = self.mistake or Mistake(kind, message)
             self._wake_all()
             raise self.mistake from None
 
+    def output_in(self, entry: Entry, kind: Any) -> Any:
+        """Return the output of a child run. Only a function that is not repairable can catch that it does not fit."""
+        try:
+            return waits.output_in(entry, kind)
+        except ValueError as error:
+            if not self._job.options.repairable:
+                raise
+            self.fail("InvalidStep", f"the output of the child `{entry.name}` does not fit its type: {error}")
+
+    def deadline_of(self, call: Call, entry: Entry) -> float | None:
+        """Return when the time of a wait would have come, if a signal has ended it first."""
+        assert call.wait is not None
+        if call.wait.seconds is None:
+            return call.wait.until
+        return (
+            call.due or (self._rules.entries[entry.begin - 1] if entry.begin else entry).started_at + call.wait.seconds
+        )
+
     def returned(self) -> None:
-        """Note that the function has returned a result."""
+        """Note that the function has returned a result, or goes on in another round."""
         with self._lock, self._checked():
-            if not self.mistake and not self.suspension:
+            if not (self.mistake or self.suspension or self._polling):
                 self._rules.returned()
 
     def recorded(self, call: Call, value: object, kind: Any) -> Payload:
@@ -156,22 +263,29 @@ class Journal:
             self._reporter.log(f"the step `{call.name}` returns what JSON changes; annotate its exact type to keep it")
         return masked
 
+    def check_not_interrupted(self, call: Call) -> None:
+        """Raise in place of a step that is at most once, if an earlier attempt has begun it."""
+        if call.is_once and call.slot:
+            message = f"an earlier attempt has begun the step `{call.name}`, which may have had its effect"
+            raise StepInterrupted("StepInterrupted", f"{message}; it is at most once, so it is not called again")
+
     @contextlib.contextmanager
     def _executing(self, call: Call) -> Iterator[list[Payload]]:
         """Surround the execution of a call, which puts its value into the list. No exception leaves this."""
         values: list[Payload] = []
-        began, token, error = self._reporter.now(), _current_step.set(call.name), None
+        began, token, error = self._reporter.now(), current_step.set(call.name), None
         try:
             with _tracing.step_span(call.name, self._trace) if call.kind == "step" else contextlib.nullcontext():
                 yield values
         except BaseException as raised:  # noqa: BLE001
             error = raised
-        _current_step.reset(token)
+        current_step.reset(token)
         entry = dataclasses.replace(entry_of(call), started_at=began, ended_at=self._reporter.now())
         if error is None:
             self._ended(call, dataclasses.replace(entry, value=values[0]), None)
         elif isinstance(error, Exception) and error is not self.mistake:
             failure, hidden = failure_of(error), self._reporter.private_mask()
+            failure.retryable &= not call.is_once
             failure.type = self._job.mask.text(failure.type)
             failure.message = cut(hidden.text(self._job.mask.text(failure.message)), TEXT_BYTES_MAX)
             if isinstance(failure.details, Payload):
@@ -198,10 +312,20 @@ class Journal:
             return self._entry(call, call.entry)
         if call in self._errors and not isinstance(self._errors[call], Exception):
             raise self._errors.pop(call)
+        if call.state == "stopped":
+            raise self._cancellation()
         is_refused = self._rules.is_stopping and call.state == "awaited"
+        if is_refused and call.kind == "step" and call.is_new:
+            self._log_refusal(call)
         if self._is_over or self.suspension or self._is_broken or is_refused:
             raise self._refusal()
         return None
+
+    def _log_refusal(self, call: Call) -> None:
+        told = self._reporter.cancellation()
+        if told and told.reason == "requested" and not self._job.options.tidies_up and not self.suspension:
+            remedy = "with @worker.task(tidy_up=True), steps may follow a cancellation"
+            self._reporter.log(f"the step `{call.name}` is not called, because the attempt was told to stop; {remedy}")
 
     def _entry(self, call: Call, entry: Entry) -> Entry:
         mark = Mark.unpack(entry.fingerprint)
@@ -219,26 +343,63 @@ class Journal:
 
     def _pump(self, *, is_settled: bool = False) -> Call | None:
         """Do all that the rules allow now. Return the call that has got an entry, which needs ``is_settled``."""
-        rules, got = self._rules, None
+        rules, got, now = self._rules, None, self._reporter.now()
         self._take_answer()
         if not rules.is_stopping and (self.mistake or self._reporter.cancellation()):
+            self._end_polling()
             rules.is_stopping = True
             self._wake_all()
-        if is_settled and not (self._is_over or self.mistake or self.suspension):
+        self._poll()
+        if is_settled and not (self._is_over or self.mistake or self.suspension or self._polling):
             with self._checked():
-                got = rules.advance(time.monotonic() - self._active_at)
-            if self.suspension:
-                rules.is_stopping = True
-                self._suspend()
-        rules.begin()
+                got = rules.advance(time.monotonic() - self._active_at, now)
+                if self._job.only_replays and not got and not rules.is_behind and rules.has_new_call:
+                    rules.check_all_made()
+                    self._suspend()
+                elif rules.waiting:
+                    self._check_waits()
+                    self._begin_polling()
+        if not self._job.only_replays:
+            rules.begin(now)
         if not self._storing and not self._is_broken and rules.stored < len(rules.entries):
             self._store()
         while rules.changed:
             changed, rules.changed = rules.changed, []
             for call in changed:
-                if waker := self._wakers.get(call):
+                for waker in self._wakers.get(call, ()):
                     waker()
         return got
+
+    def _begin_polling(self) -> None:
+        if self._rules.may_poll:
+            self._polling = Polling(self._reporter, self._open_waits, self._polls_until, self._wake)
+            self._poll()
+        else:
+            self._suspend()
+
+    def _poll(self) -> None:
+        if not self._polling:
+            return
+        if entries := self._polling.look():
+            self._polling = None
+            self._rules.woken(entries)
+        elif self._polling.is_over:
+            self._suspend()
+
+    def _end_polling(self) -> None:
+        """Suspend if the function does anything while it polls. Without polls, its attempt would be over."""
+        if self._polling:
+            self._suspend()
+
+    def _pause(self, longest: float) -> float:
+        return min(longest, self._polling.pause) if self._polling else longest
+
+    def _open_waits(self) -> Suspension:
+        return self._rules.suspension(self._reporter.now())
+
+    def _suspend(self) -> None:
+        self._polling, self.suspension, self._rules.is_stopping = None, self._open_waits(), True
+        self._suspended()
 
     def _store(self) -> None:
         rules = self._rules
@@ -273,20 +434,27 @@ class Journal:
         try:
             yield
         except TaskError as mistake:
-            self.mistake = mistake
+            self.mistake = self.mistake or mistake
             self._wake_all()
 
     def _awaited(self, call: Call, waker: Callable[[], object]) -> None:
         with self._lock:
-            self._wakers[call] = waker
+            self._end_polling()
+            self._wakers.setdefault(call, []).append(waker)
             self._rules.is_stopping |= bool(self._reporter.cancellation())
             self._rules.awaited(call)
             self._note_call()
             self._pump()
 
+    def _forget_waker(self, call: Call, waker: Callable[[], object]) -> None:
+        self._wakers[call].remove(waker)
+        if not self._wakers[call]:
+            del self._wakers[call]
+
     def _end(self) -> None:
         with self._lock:
             self._is_over = self._rules.is_stopping = True
+            self._end_polling()
             self._wake_all()
 
     def _is_drained(self) -> bool:
@@ -295,8 +463,9 @@ class Journal:
             return not self._rules.running and not self._storing
 
     def _wake_all(self) -> None:
-        for waker in list(self._wakers.values()):
-            waker()
+        for wakers in list(self._wakers.values()):
+            for waker in list(wakers):
+                waker()
 
     def _note_call(self) -> None:
         self._active_at = time.monotonic()
@@ -306,13 +475,19 @@ class Journal:
 
     def _refusal(self) -> BaseException:
         """Return the exception for a call that comes too late."""
+        return self._cancellation()
+
+    def _cancellation(self) -> BaseException:
         raise NotImplementedError
 
     def _wake(self) -> None:
         """Have :meth:`_pump` called soon. This takes no lock."""
         raise NotImplementedError
 
-    def _suspend(self) -> None:
+    def _check_waits(self) -> None:
+        """Raise if the function expects something of its open waits that can't happen."""
+
+    def _suspended(self) -> None:
         self._wake_all()
 
 
@@ -337,28 +512,31 @@ class BlockingJournal(Journal):
                     event.clear()
                     is_taken = self._woken is None or self._woken not in self._wakers
                     is_settled = is_taken and time.monotonic() >= self._turn[1]
-                    self._woken = self._pump(is_settled=is_settled) or self._woken
+                    got = self._pump(is_settled=is_settled)
+                    self._woken = got or self._woken
                     if call.state != "running" and (entry := self._outcome(call)):
                         return entry
+                    pause = self._pause(_THREAD_TURN if self._rules.has_threads else LOOK_EVERY)
+                    is_untaken = got is not None and got not in self._wakers
                 if call.state == "running" and execute:
                     with self._executing(call) as values:
                         values.append(execute())
-                else:
-                    event.wait(_THREAD_TURN if self._rules.has_threads else _LOOK_EVERY)
+                elif not is_untaken:
+                    event.wait(pause)
         finally:
             with self._lock:
-                del self._wakers[call]
+                self._forget_waker(call, event.set)
                 if self._woken is call:
                     self._woken, self._turn = None, (threading.get_ident(), time.monotonic() + _THREAD_TURN)
 
     def close(self) -> None:
         """Refuse further calls, and wait until running steps have ended and all entries are stored."""
         self._end()
-        if self._rules.names:
+        if self._rules.names or self._rules.entries:
             event = threading.Event()
-            self._wakers[None] = event.set
+            self._wakers[None] = [event.set]
             while not self._is_drained():
-                event.wait(_LOOK_EVERY)
+                event.wait(LOOK_EVERY)
                 event.clear()
 
     def _note_call(self) -> None:
@@ -372,158 +550,11 @@ class BlockingJournal(Journal):
     def _refusal(self) -> BaseException:
         return Suspended() if self.suspension else Cancelled()
 
+    def _cancellation(self) -> BaseException:
+        return Cancelled()
+
     def _wake(self) -> None:
         self._wake_all()
-
-
-class AsyncJournal(Journal):
-    """The journal of an ``async`` function. Each step is an asyncio task, so that it can outlive its caller."""
-
-    def __init__(self, job: Job, reporter: Reporter, undo: Collection[str]) -> None:
-        super().__init__(job, reporter, undo)
-        self._loop = asyncio.get_running_loop()
-        self._main = asyncio.current_task()
-        self._steps: set[asyncio.Task[None]] = set()
-        self._is_prompt = True
-        self._turns_left = 0
-        self._is_settling = False
-        self._timer: asyncio.TimerHandle | None = None
-        self._waiting: dict[Call, asyncio.Task[Any]] = {}
-        _current_journal.set(self)
-        self._settle()
-
-    async def result(self, call: Call, execute: Callable[[], Any] | None = None) -> Entry:
-        """See :meth:`BlockingJournal.result`. ``execute`` may return an awaitable."""
-        loop, event, step = asyncio.get_running_loop(), asyncio.Event(), None
-        if call.wait and (task := asyncio.current_task()):
-            with self._lock:
-                self._waiting[call] = task
-        self._awaited(call, functools.partial(_call_on, loop, event.set))
-        try:
-            while True:
-                with self._lock:
-                    event.clear()
-                    if call.state == "running" and execute:
-                        step = step or self._start(call, execute)
-                    elif entry := self._outcome(call):
-                        return entry
-                await event.wait()
-        except asyncio.CancelledError:
-            with self._lock:
-                self._abandon(call, step)
-            raise
-        finally:
-            with self._lock:
-                del self._wakers[call]
-                self._waiting.pop(call, None)
-
-    def _start(self, call: Call, execute: Callable[[], Any]) -> asyncio.Task[None]:
-        async def run() -> None:
-            with self._executing(call) as values:
-                value = execute()
-                values.append(await value if inspect.isawaitable(value) else value)
-
-        def ended(step: asyncio.Task[None]) -> None:
-            self._steps.discard(step)
-            # A task that is cancelled before its first line does not report its end.
-            if call in self._rules.running:
-                self._ended(call, None, asyncio.CancelledError())
-
-        step = asyncio.create_task(run(), name=f"step {call.name}")
-        self._steps.add(step)
-        step.add_done_callback(ended)
-        return step
-
-    def _abandon(self, call: Call, step: asyncio.Task[None] | None) -> None:
-        """Cancel a step with its caller. It goes on if it has an undo, or if the whole attempt is told to stop."""
-        rules, now = self._rules, self._reporter.now()
-        rules.is_stopping |= bool(self._reporter.cancellation())
-        failure = TaskError(ABANDONED, "the function has cancelled the step")
-        rules.abandon(call, dataclasses.replace(entry_of(call), failure=failure, started_at=now, ended_at=now))
-        if step is None:
-            rules.ended(call, None)
-        elif call.state == "ended":
-            step.cancel()
-        self._note_call()
-
-    async def close(self) -> None:
-        """See :meth:`BlockingJournal.close`. Steps are cancelled when the grace of the attempt is over."""
-        self._end()
-        if self._timer:
-            self._timer.cancel()
-        event = asyncio.Event()
-        self._wakers[None] = event.set
-        while self._rules.names and not self._is_drained():
-            if self._reporter.is_overdue():
-                for step in list(self._steps):
-                    _call_on(step.get_loop(), step.cancel)
-            with contextlib.suppress(asyncio.CancelledError):
-                await event.wait()
-            event.clear()
-
-    def _settle(self) -> None:
-        """Hand over the next entry when the code that the last one has woken is blocked."""
-        if self._is_over:
-            if waker := self._wakers.get(None):
-                waker()
-        elif not self._is_settling:
-            self._is_settling, self._turns_left = True, _TURNS
-            self._loop.call_soon(self._take_turn)
-
-    def _take_turn(self) -> None:
-        self._turns_left -= 1
-        # Other event loops than that of asyncio don't show whether they have work.
-        if self._turns_left > 0 and not self._is_over and getattr(self._loop, "_ready", True):
-            self._loop.call_soon(self._take_turn)
-            return
-        with self._lock:
-            self._is_settling = False
-            self._is_prompt = self._pump(is_settled=True) is not None
-            if self._is_prompt or self._is_over:
-                self._settle()
-            elif self._wakers and self._timer is None:
-                self._timer = self._loop.call_later(_LOOK_EVERY, self._look)
-
-    def _look(self) -> None:
-        self._timer = None
-        if any(call and call.state != "running" for call in list(self._wakers)):
-            self._settle()
-
-    def _note_call(self) -> None:
-        super()._note_call()
-        self._turns_left = _TURNS
-        self._wake()
-
-    def _origin(self) -> Origin:
-        if _running_loop() is not self._loop:
-            return Origin.THREAD
-        if asyncio.current_task() is self._main:
-            return Origin.MAIN
-        return Origin.PROMPT if self._is_prompt else Origin.LATE
-
-    def _refusal(self) -> BaseException:
-        return asyncio.CancelledError()
-
-    def _wake(self) -> None:
-        _call_on(self._loop, self._settle)
-
-    def _suspend(self) -> None:
-        with self._checked():
-            for call, task in self._waiting.items():
-                self._check_timers(call, task)
-        if self._main:
-            self._main.cancel()
-
-    def _check_timers(self, call: Call, task: asyncio.Task[Any]) -> None:
-        """Fail if a timer was meant to end the wait. One that may have another purpose is only logged."""
-        assert call.wait is not None
-        due = timers.before_end_of(call.wait, self._reporter.now(), task.get_loop())
-        why = f"can't end the wait `{call.name}`, because the attempt ends first. {timers.REMEDY}"
-        if timers.has_timeout(task, due):
-            raise TaskError("InvalidStep", f"a timeout of asyncio {why}", retryable=False)
-        contexts = (timer._context for timer in due if timers.is_sleep(timer))
-        if any(one.get(_current_journal) is self and one.get(_current_step) is None for one in contexts):
-            self._reporter.log(f"a pending asyncio.sleep {why}")
 
 
 def check_readable(entry: Entry, job: Job) -> None:
@@ -538,19 +569,3 @@ def _size(entry: Entry) -> int:
     details = entry.failure.details if entry.failure else None
     texts = 20_000 if entry.failure else 500
     return texts + len((entry.value or NULL).data) + (len(details.data) if isinstance(details, Payload) else 0)
-
-
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
-
-
-def _call_on(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> None:
-    if _running_loop() is loop:
-        callback()
-    else:
-        # The application may have closed its loop.
-        with contextlib.suppress(RuntimeError):
-            loop.call_soon_threadsafe(callback)

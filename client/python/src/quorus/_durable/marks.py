@@ -56,6 +56,7 @@ class Mark(NamedTuple):
         has_keys: True if the worker has keys for encryption.
         position: Of a failure: how many entries the function had got before it.
         error: Of a failure: a digest of the name of its class.
+        is_wait: Of a ``begin`` entry: true unless it is that of a step.
     """
 
     origin: Origin
@@ -65,22 +66,23 @@ class Mark(NamedTuple):
     has_keys: bool = False
     position: int = 0
     error: bytes = b""
+    is_wait: bool = False
 
     def pack(self) -> bytes:
         """Return the bytes for an entry."""
-        flags = _MAGIC | self.has_keys << 2 | self.origin
+        flags = _MAGIC | self.is_wait << 3 | self.has_keys << 2 | self.origin
         parts = b"".join(self.parts[:_PARTS_MAX])
         return _LAYOUT.pack(flags, self.position, self.error, self.arguments, self.branch, parts)
 
     @classmethod
     def unpack(cls, data: bytes) -> Mark | None:
         """Read the bytes of an entry. ``None`` if this library has not written them."""
-        if len(data) != _LAYOUT.size or data[0] & 0xF8 != _MAGIC:
+        if len(data) != _LAYOUT.size or data[0] & 0xF0 != _MAGIC:
             return None
         flags, position, error, arguments, branch, joined = _LAYOUT.unpack(data)
         parts = tuple(part for at in range(0, len(joined), 2) if any(part := joined[at : at + 2]))
         error, arguments, branch = (field if any(field) else b"" for field in (error, arguments, branch))
-        return cls(Origin(flags & 3), arguments, branch, parts, bool(flags & 4), position, error)
+        return cls(Origin(flags & 3), arguments, branch, parts, bool(flags & 4), position, error, bool(flags & 8))
 
 
 class Marker:

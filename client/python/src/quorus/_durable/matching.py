@@ -13,7 +13,7 @@ from typing import Literal, NoReturn
 
 from quorus._durable.entries import Entry, Kind, Wait
 from quorus._durable.marks import Mark, Origin
-from quorus._errors import TaskError
+from quorus._errors import Mistake
 
 PATIENCE = 10.0
 """Seconds without a call after which a recorded call is no longer expected."""
@@ -21,8 +21,8 @@ _PATIENCE_SHORT = 1.0
 _PATIENCE_SHORTEST = 0.1
 
 _REMEDY = (
-    "A task must make the same calls in the same order in each attempt. `quorus runs retry` executes it from its "
-    "beginning, and calls all steps again"
+    "A task must make the same calls in the same order in each attempt. Deploy the earlier code again, or put the "
+    "change behind ctx.patched"
 )
 _DISTINCT = "Give such steps names of their own, and take what differs between attempts from a step"
 
@@ -33,9 +33,16 @@ class Call:
 
     Attributes:
         state: A call is ``made``, then ``awaited``. Without an entry it is ``running`` and has ``ended``. At last the
-            function has ``got`` its entry.
+            function has ``got`` its entry. It is ``stopped`` if a cancellation of the run ends it.
+        is_started: True for a child run that has a handle. It runs whether or not the function waits for it.
+        needs_begin: True for a step whose ``begin`` entry is stored before it is executed.
+        is_once: True for a step that is called at most once.
+        reply_to: Of a reply: the id of its signal.
+        begin: The position of that entry, from 1.
+        slot: What an earlier attempt has recorded of it.
+        due: When this attempt expects the end of a wait for some seconds.
         is_abandoned: True if nothing waits for it any more.
-        is_new: True if no earlier attempt has recorded it, as far as is known.
+        is_new: True if no earlier attempt has recorded its end, as far as is known.
     """
 
     kind: Kind
@@ -43,9 +50,16 @@ class Call:
     mark: Mark
     undo: str = ""
     wait: Wait | None = None
+    is_started: bool = False
+    needs_begin: bool = False
+    is_once: bool = False
+    reply_to: str = ""
     number: int = 0
     after: int = 0
-    state: Literal["made", "awaited", "running", "ended", "got"] = "made"
+    begin: int = 0
+    due: float | None = None
+    slot: Slot | None = None
+    state: Literal["made", "awaited", "running", "ended", "got", "stopped"] = "made"
     entry: Entry | None = None
     is_abandoned: bool = False
     is_new: bool = True
@@ -53,23 +67,38 @@ class Call:
 
 @dataclass(eq=False)
 class Slot:
-    """An entry on its way to its call. The function gets it when the cluster has stored ``needs`` entries."""
+    """An entry on its way to its call. The function gets it when the cluster has stored ``needs`` entries.
+
+    For a call that has begun and not ended, the entry has the kind of that call, and ``is_open`` is true.
+    """
 
     entry: Entry
     mark: Mark | None
     call: Call | None = None
     needs: int = 0
+    is_open: bool = False
 
 
 def order_changed(found: str, remedy: str = _REMEDY) -> NoReturn:
     """Fail because the calls of this attempt are not those of an earlier one."""
-    raise TaskError("StepOrderChanged", f"{found}. {remedy}", retryable=False)
+    raise Mistake("StepOrderChanged", f"{found}. {remedy}")
+
+
+def fits(call: Call, entry: Entry) -> bool:
+    """True if an entry has the kind and the name of a call. The names of a ``receive`` may change."""
+    if call.kind != entry.kind:
+        return False
+    is_child = bool(entry.child or entry.child_run_id)
+    if call.wait and call.wait.signals:
+        return entry.signal in call.wait.signals if entry.signal else not is_child
+    return call.name == entry.name and not entry.signal
 
 
 def check_name(call: Call, entry: Entry) -> None:
-    """Fail unless an entry has the kind and the name of a call."""
-    if (call.kind, call.name) != (entry.kind, entry.name):
+    """Fail unless an entry fits a call."""
+    if not fits(call, entry):
         recorded = f"`{entry.name}`" if call.kind == entry.kind else f"the {entry.kind} `{entry.name}`"
+        recorded += f" with the signal `{entry.signal}`" if entry.signal not in ("", entry.name) else ""
         order_changed(f"{call.kind} {call.number} is `{call.name}`, but an earlier attempt recorded {recorded} there")
 
 
@@ -77,10 +106,10 @@ class Matching:
     """The recorded entries that no call of this attempt has yet."""
 
     def __init__(self, slots: list[Slot]) -> None:
-        self._missing = deque(sorted(slots, key=lambda slot: (slot.entry.after, slot.entry.call)))
+        self._missing = deque(sorted(slots, key=_order_of_calls))
         self._by_number = {slot.entry.call: slot for slot in slots if slot.mark is None}
         self._by_position: dict[bytes, Slot] = {}
-        self._equal: defaultdict[object, list[Slot]] = defaultdict(list)
+        self._equal: defaultdict[object, deque[Slot]] = defaultdict(deque)
         for slot in self._missing:
             if slot.mark:
                 self._equal[_key(slot.entry, slot.mark)].append(slot)
@@ -102,12 +131,14 @@ class Matching:
         slot = self._by_number.get(call.number) or (self._by_position.get(call.mark.branch) if is_main else None)
         if slot:
             check_name(call, slot.entry)
-            if slot.mark is None or _key(slot.entry, slot.mark) == key:
+            if slot.mark is None or slot.entry.name != call.name or _key(slot.entry, slot.mark) == key:
                 return slot
         elif not is_main:
-            equal = self._equal[key] = [one for one in self._equal[key] if one.call is None]
+            equal = self._equal[key]
+            while equal and equal[0].call:
+                equal.popleft()
             for one in equal:
-                if one.entry.call == call.number or not _are_prompt(call, one):
+                if one.call is None and (one.entry.call == call.number or not _are_prompt(call, one)):
                     return one
         if key in self._lent:
             self._swapped(call)
@@ -126,7 +157,7 @@ class Matching:
         entry = slot.entry
         if slot.mark is None or slot.mark.origin is Origin.MAIN:
             return None
-        calls = [call for call in self._unmatched if (call.kind, call.name) == (entry.kind, entry.name)]
+        calls = [call for call in self._unmatched if fits(call, entry)]
         if not calls:
             for call in self._unmatched:
                 if idle >= PATIENCE and call.number == entry.call and _are_prompt(call, slot):
@@ -149,9 +180,16 @@ class Matching:
         return best, slot
 
     def forget(self, call: Call) -> None:
-        """Note that a call is executed, and so has no recorded entry."""
+        """Note that a call has no recorded entry."""
         if call in self._unmatched:
             self._unmatched.remove(call)
+
+    def take_back(self, slot: Slot) -> None:
+        """Offer an entry to later calls, because the call that has it was cancelled before it had ended."""
+        slot.call = None
+        self._missing = deque(sorted({*self._missing, slot}, key=_order_of_calls))
+        if slot.mark and slot not in (equal := self._equal[_key(slot.entry, slot.mark)]):
+            equal.appendleft(slot)
 
     def _patience(self, call: Call, slot: Slot) -> float:
         # All calls that the same entry has woken are there.
@@ -171,6 +209,10 @@ class Matching:
 
     def _swapped(self, call: Call) -> NoReturn:
         order_changed(f"the calls of `{call.name}` have the arguments of an earlier attempt, but in another order")
+
+
+def _order_of_calls(slot: Slot) -> tuple[int, int]:
+    return slot.entry.after, slot.entry.call
 
 
 def _key(call: Call | Entry, mark: Mark) -> object:

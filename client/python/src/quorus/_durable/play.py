@@ -1,46 +1,51 @@
-"""Runs a durable function in memory, with the code of a worker. This module stands for the cluster and its clock."""
+"""Runs a durable function in memory, with the code of a worker. This module stands for the cluster."""
 
 from __future__ import annotations
 
-import asyncio
-import contextvars
 import dataclasses
+import itertools
 import math
-import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, Literal, TypeAlias, TypeVar, overload
 
 from quorus._client.models import Failure, JournalEntry
-from quorus._durable import waits
-from quorus._durable.entries import NULL, Entry, Suspension
+from quorus._durable import replies, waits
+from quorus._durable.entries import FORMAT, NULL, Entry, Suspension, Wait
 from quorus._durable.failures import failure_of
+from quorus._durable.memory import Memory as _Memory
+from quorus._durable.memory import World
+from quorus._durable.memory import execute as _execute
 from quorus._durable.undo import undo_handler
-from quorus._errors import Cancelled, CheckpointRefused, Released, TaskError
-from quorus._proto import PAYLOAD_BYTES_MAX, v1
+from quorus._errors import Cancelled, Continued, Released, TaskError
+from quorus._proto import v1
 from quorus._secrets.mask import Mask
 from quorus._values import Payload, decode, encode, name_of
+from quorus._worker.attempt import NOBODY_ASKED
 from quorus._worker.handler import Handler
-from quorus._worker.job import Cancellation, Job, Result, running_future
+from quorus._worker.job import Blocked, Job, Result
 from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, Workflow, child_name, undo_name
 
 T = TypeVar("T")
-Status: TypeAlias = Literal["succeeded", "failed", "cancelled", "waiting", "needs_attention"]
+Status: TypeAlias = Literal["succeeded", "failed", "cancelled", "waiting", "blocked", "needs_attention"]
 
 _ATTEMPTS_MAX = 1000
 
 
 @dataclass(frozen=True)
 class Send:
-    """A signal for :func:`play`. ``at`` is a time, or the seconds or the duration since the start."""
+    """A signal for :func:`play`. ``at`` is a time, or the seconds or the duration since the start.
+
+    Without an ``id``, the first one has ``signal-1``.
+    """
 
     name: str
     value: object = None
     at: float | timedelta | datetime = 0
     sender: str = ""
+    id: str = ""
 
 
 @dataclass(frozen=True)
@@ -48,13 +53,18 @@ class Played:
     """How a function has ended in :func:`play`.
 
     Attributes:
-        status: ``waiting`` if it waits for a signal that never comes. ``needs_attention`` if an undo has failed.
+        status: ``waiting`` if it waits for a signal that never comes. ``blocked`` if it waits for other code.
+            ``needs_attention`` if an undo has failed, or if it has failed with ``on_failure="hold"``.
         output: The result as plain JSON values.
+        journal: That of the last round.
         published: All values by their names, oldest first.
         undone: The names of the calls that were undone, in that order.
         undo_failure: Why the undo has not ended.
         attempts: How often the function was called. Each wait adds one.
         elapsed: The time that was skipped.
+        round: How often it has continued with a new input.
+        replies: By the id of the signal: ``{"value": VALUE}`` or ``{"error": {"type": TYPE, "message": TEXT}}``.
+        usage: What it has used, with its child runs.
     """
 
     status: Status
@@ -67,6 +77,9 @@ class Played:
     attempts: int
     elapsed: timedelta
     logs: Sequence[str]
+    round: int = 0
+    replies: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    usage: Mapping[str, float] = dataclasses.field(default_factory=dict)
 
     @overload
     def result(self, type: type[T]) -> T: ...
@@ -109,210 +122,224 @@ def play(
     """
     began = math.floor(time.time()) if start is None else _moment(start, 0)
     stubs = {child_name(child): stub for child, stub in (children or {}).items()}
-    world = _World(began, stubs, math.inf if cancel_at is None else _moment(cancel_at, began), cancel_during)
-    sent = sorted(((_moment(one.at, began), one) for one in signals), key=lambda pair: pair[0])
+    world = World(began, stubs, math.inf if cancel_at is None else _moment(cancel_at, began), cancel_during)
+    named = (dataclasses.replace(one, id=one.id or f"signal-{number}") for number, one in enumerate(signals, 1))
+    sent = sorted(((_moment(one.at, began), one) for one in named), key=lambda pair: pair[0])
     run = _Run(world, task, encode(input), "play", sent)
-    status, ended = run.to_end()
-    journal = [_public(entry) for entry in run.memory.journal]
+    for due in itertools.takewhile(math.isfinite, run.life):
+        world.now = max(world.now, due)
     published: dict[str, list[Any]] = {}
-    for entry in journal:
-        if entry.kind == "publish":
-            published.setdefault(entry.name, []).append(entry.value)
-    output = decode(ended) if isinstance(ended, Payload) else None
-    undone = [entry.name.removeprefix("undo ") for entry in run.undoing.journal]
-    elapsed = timedelta(seconds=world.now - began)
-    failure, undo_failure = _failure(ended), _failure(run.undo_ended)
+    answers: dict[str, Any] = {}
+    for entry in (*run.memory.earlier, *run.memory.journal):
+        if entry.kind == "publish" and entry.name == replies.NAME:
+            answers.setdefault(entry.signal_id, decode(entry.value or NULL))
+        elif entry.kind == "publish":
+            published.setdefault(entry.name, []).append(decode(entry.value or NULL))
     return Played(
-        status, output, failure, journal, published, undone, undo_failure, run.memory.attempts, elapsed, world.logs
+        status=run.status,
+        output=decode(run.ended) if isinstance(run.ended, Payload) else None,
+        failure=_failure(run.ended),
+        journal=[_public(entry) for entry in run.memory.journal],
+        published=published,
+        undone=[entry.name.removeprefix("undo ") for entry in run.undoing.journal],
+        undo_failure=_failure(run.undo_ended),
+        attempts=run.memory.attempts,
+        elapsed=timedelta(seconds=world.now - began),
+        logs=world.logs,
+        round=run.round,
+        replies=answers,
+        usage=world.usage,
     )
 
 
-@dataclass
-class _World:
-    now: float
-    stubs: Mapping[str, object]
-    cancel_at: float
-    cancel_during: str | None
-    logs: list[str] = dataclasses.field(default_factory=list)
-
-
-class _Skipping(threading.Event):
-    """Lets ``ctx.sleep`` move the clock."""
-
-    def __init__(self, world: _World, end: float) -> None:
-        super().__init__()
-        self._world, self._end = world, end
-
-    def wait(self, timeout: float | None = None) -> bool:
-        self._world.now = max(self._world.now, min(self._world.now + (timeout or 0), self._end))
-        return False
-
-
-class _Memory:
-    """What the cluster keeps of a task. It is the ``Reporter`` of its attempts."""
-
-    def __init__(self, world: _World, *, may_be_cancelled: bool) -> None:
-        self.journal: list[Entry] = []
-        self.checkpoint: Payload | None = None
-        self.attempts = 0
-        self._world = world
-        self._may_be_cancelled = may_be_cancelled
-
-    def cancellation(self) -> Cancellation | None:
-        is_cancelled = self._may_be_cancelled and self._world.now >= self._world.cancel_at
-        return Cancellation("requested", 30.0) if is_cancelled else None
-
-    def stop_event(self) -> threading.Event:
-        return _Skipping(self._world, self._world.cancel_at if self._may_be_cancelled else math.inf)
-
-    def is_overdue(self) -> bool:
-        return False
-
-    def private_mask(self) -> Mask:
-        return Mask()
-
-    def now(self) -> float:
-        return self._world.now
-
-    def store(self, checkpoint: Payload) -> Future[None]:
-        answer = _answer([checkpoint])
-        self.checkpoint = self.checkpoint if answer.exception() else checkpoint
-        return answer
-
-    def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
-        answer = _answer([entry.value or NULL for entry in entries])
-        if not answer.exception():
-            self.journal[offset:] = entries
-        if any(entry.name == self._world.cancel_during for entry in entries):
-            self._world.cancel_at = self._world.now
-        return answer
-
-    def log(self, text: str) -> None:
-        self._world.logs.append(text)
-
-    def progress(self) -> None:
-        pass
-
-    def add_usage(self, unit: str, amount: float) -> None:
-        pass
-
-
 class _Run:
+    """A run of a function. Its ``life`` yields the time at which something can happen to it next."""
+
     def __init__(
-        self, world: _World, task: Callable[..., object], input: Payload, id: str, signals: list[tuple[float, Send]]
+        self, world: World, task: Callable[..., object], input: Payload, id: str, signals: list[tuple[float, Send]]
     ) -> None:
-        self.memory = _Memory(world, may_be_cancelled=True)
+        self.memory = _Memory(world)
         self.undoing = _Memory(world, may_be_cancelled=False)
+        self.status: Status = "waiting"
+        self.ended: Payload | TaskError | None = None
         self.undo_ended: Result | None = None
-        self._world, self._task, self._input, self._id, self._signals = world, task, input, id, signals
+        self.round = 0
+        self.life = self._live()
+        self._world, self._task, self._id, self._signals = world, task, id, signals
+        self._input = self._first_input = input
         plain = Declaration(name_of(task), "default", (), (), {})
         self._declared: Declaration = getattr(task, TASK_ATTRIBUTE, plain)
-        self._children: dict[str, Child] = {child_name(child): child for child in self._declared.children}
+        self._names: dict[str, Child] = {child_name(child): child for child in self._declared.children}
         if self._declared is plain:
-            self._children = {name: name for name in world.stubs}
+            self._names = {name: name for name in world.stubs}
+        self._children: dict[int, tuple[Entry, _Run]] = {}
+        """The child runs whose end the function has not got, by the position of their ``begin``. 0 stands for none."""
+        self._seen = 0
 
-    def to_end(self) -> tuple[Status, Result | None]:
-        declared = self._declared
+    def _live(self) -> Iterator[float]:
+        declared, memory = self._declared, self.memory
         handler = Handler(self._task, undo=[undo_name(function) for function in declared.undo])
-        ended = self._attempts(handler, self.memory, "main", declared.fields.get("retry", {}), ())
-        if isinstance(ended, Suspension):
-            return "waiting", None
-        is_cancelled = self.memory.cancellation() is not None
-        if isinstance(ended, Payload) and not is_cancelled:
-            return "succeeded", ended
-        if undo := [entry for entry in self.memory.journal if entry.undo]:
-            self.undo_ended = self._attempts(undo_handler(declared.undo), self.undoing, "main.undo", {}, undo)
-        if isinstance(self.undo_ended, TaskError):
-            return "needs_attention", None if is_cancelled else ended
-        return ("cancelled", None) if is_cancelled else ("failed", ended)
+        retry = declared.fields.get("retry", {})
+        ended = yield from self._attempts(handler, memory, retry)
+        is_cancelled = memory.cancellation() is not None
+        yield from self._close_children()
+        if is_cancelled and declared.options.tidies_up and memory.attempts and isinstance(ended, Cancelled):
+            memory.may_be_cancelled = False
+            memory.journal.append(Entry("stop", "", started_at=self._world.now, ended_at=self._world.now))
+            yield from self._attempts(handler, memory, retry)
+        self.ended = ended if isinstance(ended, Payload | TaskError) and not is_cancelled else None
+        if isinstance(self.ended, Payload):
+            self.status = "succeeded"
+            return
+        is_held = declared.on_failure == "hold" and not is_cancelled
+        if self._to_undo() and not is_held:
+            self.undo_ended = yield from self._attempts(undo_handler(declared.undo), self.undoing, {})
+        needs_attention = is_held or isinstance(self.undo_ended, TaskError)
+        self.status = "needs_attention" if needs_attention else "cancelled" if is_cancelled else "failed"
 
-    def _attempts(
-        self, handler: Handler, memory: _Memory, step: str, retry: Mapping[str, Any], undo: Sequence[Entry]
-    ) -> Result:
+    def _to_undo(self) -> list[Entry]:
+        return [entry for entry in self.memory.journal if entry.undo]
+
+    def _attempts(self, handler: Handler, memory: _Memory, retry: Mapping[str, Any]) -> Generator[float, None, Result]:
         failures = 0
         while not memory.cancellation():
-            if (attempt := memory.attempts + 1) > _ATTEMPTS_MAX:
-                raise RuntimeError(f"{name_of(self._task)} has not ended in {_ATTEMPTS_MAX} attempts; set `cancel_at`")
-            memory.attempts, name = attempt, self._declared.type
-            task = v1.Task(namespace="default", workflow=name, run_id=self._id, run_uid=self._id, step=step, type=name)
-            task.attempt = task.token = attempt
-            task.idempotency_key, task.has_journal, task.has_compensation = f"{self._id}/{step}", True, True
-            ended = _execute(
-                handler, Job(task, self._input, memory.checkpoint, Mask(), list(memory.journal), undo), memory
-            )
-            if isinstance(ended, Suspension):
-                if (stopped := self._wake(ended)) is not None:
-                    return stopped
+            length, job = len(memory.journal), self._job(memory)
+            ended = _execute(handler, job, memory)
+            self._start_children()
+            if job.options.repairable and len(memory.journal) > length:
                 failures = 0
-            elif isinstance(ended, TaskError):
-                failures += 1
-                is_final = not ended.retryable or ended.type in retry.get("non_retryable", ())
-                if is_final or failures >= retry.get("max_attempts", 3):
+            is_tidying = memory is self.memory and not memory.may_be_cancelled
+            if isinstance(ended, Cancelled) and not memory.cancellation() and not is_tidying:
+                ended = TaskError("Cancelled", NOBODY_ASKED)
+                ended = Blocked(ended) if job.options.repairable else ended
+            match ended:
+                case Suspension():
+                    if refusal := (yield from self._wake(ended)):
+                        return refusal
+                    failures = 0
+                case Continued():
+                    yield from self._close_children()
+                    self._input, self.round, self._seen, failures = ended.input, self.round + 1, 0, 0
+                    memory.next_round()
+                case Blocked() if not is_tidying:
+                    self.status, self.ended = "blocked", ended.error
+                    while not memory.cancellation():
+                        yield memory.cancel_at
+                case TaskError():
+                    failures += 1
+                    is_final = not ended.retryable or ended.type in retry.get("non_retryable", ())
+                    if is_final or failures >= retry.get("max_attempts", 3):
+                        return ended
+                case Released():
+                    pass
+                case _:
                     return ended
-            elif isinstance(ended, Cancelled) and not memory.cancellation():
-                return TaskError("Cancelled", "the function says that it was cancelled, but nobody asked it to stop")
-            elif not isinstance(ended, Released):
-                return ended
         return Cancelled()
 
-    def _wake(self, suspension: Suspension) -> Result | None:
-        """Append the entry that ends a wait. Return how the task ends if it gets no further attempt."""
-        world, wait, began = self._world, suspension.wait, self._world.now
-        fields: dict[str, Any] = {}
-        if wait.child:
-            if wait.child not in self._children:
+    def _job(self, memory: _Memory) -> Job:
+        if memory.attempts >= _ATTEMPTS_MAX:
+            raise RuntimeError(f"{name_of(self._task)} has not ended in {_ATTEMPTS_MAX} attempts; set `cancel_at`")
+        memory.attempts += 1
+        name, key = self._declared.type, f"{self._id}/main" + (f"/{self.round}" if self.round else "")
+        task = v1.Task(namespace="default", workflow=name, run_id=self._id, run_uid=self._id, type=name, format=FORMAT)
+        task.attempt = task.token = memory.attempts
+        task.has_journal = task.has_compensation = True
+        if memory is self.undoing:
+            task.step, task.idempotency_key, task.undone_key = "main.undo", f"{self._id}/main.undo", key
+            return Job(task, self._first_input, memory.checkpoint, Mask(), list(memory.journal), self._to_undo())
+        task.step, task.idempotency_key, task.round = "main", key, self.round
+        task.children.extend(self._names)
+        return Job(task, self._input, memory.checkpoint, Mask(), list(memory.journal), options=self._declared.options)
+
+    def _wake(self, suspension: Suspension) -> Generator[float, None, TaskError | None]:
+        """Wait until a wait has ended or the run is cancelled. Return the error if a wait is refused."""
+        world, began = self._world, self._world.now
+        for entry, wait in suspension.waits:
+            if wait.child and wait.child not in self._names:
                 return TaskError("QuorusInvalidWait", f"`{wait.child}` is not among the children", retryable=False)
-            fields["child_run_id"] = run_id = f"{self._id}-{suspension.entry.call}"
-            ended = self._child(wait.child, wait.child_input or NULL, run_id)
-            if ended is None:
-                return Cancelled() if self.memory.cancellation() else suspension
-            fields["value" if isinstance(ended, Payload) else "failure"] = ended
-        else:
-            due = began + wait.seconds if wait.seconds is not None else math.inf if wait.until is None else wait.until
-            due = max(due, began)
-            sent = next((one for one in self._signals if one[1].name in wait.signals and one[0] <= due), None)
-            due = max(sent[0], began) if sent else due
-            if due == world.cancel_at == math.inf:
-                return suspension
-            world.now = min(due, world.cancel_at)
+            if wait.child and not entry.begin:
+                self._start(0, dataclasses.replace(entry, child=wait.child, value=wait.child_input, started_at=began))
+        while True:
+            due = self._move_children()
             if self.memory.cancellation():
-                return Cancelled()
-            if sent:
-                self._signals.remove(sent)
-                fields = {"signal": sent[1].name, "value": encode(sent[1].value), "sender": sent[1].sender}
-        self.memory.journal.append(
-            dataclasses.replace(suspension.entry, started_at=began, ended_at=world.now, **fields)
-        )
+                return None
+            ends = [
+                self._end_of(dataclasses.replace(entry, started_at=began), wait) for entry, wait in suspension.waits
+            ]
+            ends.sort(key=lambda end: end[0])
+            if ends[0][0][0] <= world.now:
+                break
+            yield min(due, ends[0][0][0], self.memory.cancel_at)
+        # A signal comes alone, so that a `receive` which loses a race takes none.
+        if sent := ends[0][2]:
+            self._signals.remove(sent)
+        over = ends[:1] if sent else itertools.takewhile(lambda end: end[0][0] <= world.now and not end[2], ends)
+        for _, entry, _ in over:
+            self.memory.journal.append(dataclasses.replace(entry, ended_at=world.now))
+            if entry.child_run_id:
+                del self._children[entry.begin]
         return None
 
-    def _child(self, name: str, input: Payload, run_id: str) -> Result | None:
-        stub = self._world.stubs.get(name, self._children[name])
+    def _end_of(self, entry: Entry, wait: Wait) -> tuple[tuple[float, int], Entry, tuple[float, Send] | None]:
+        """Return when a wait ends as far as is known, with its entry and its signal."""
+        if wait.child:
+            begun, child = self._children[entry.begin]
+            return (child.memory.ended_at, 0), _end_of_child(begun, entry.begin, child), None
+        due = entry.started_at + wait.seconds if wait.seconds is not None else wait.until
+        due = max(math.inf if due is None else due, entry.started_at)
+        for order, (at, send) in enumerate(self._signals):
+            if send.name in wait.signals and at <= due:
+                entry = dataclasses.replace(entry, signal=send.name, sender=send.sender, signal_id=send.id)
+                return (at, order), dataclasses.replace(entry, value=encode(send.value)), (at, send)
+        return (due, 0), entry, None
+
+    def _start_children(self) -> None:
+        journal = self.memory.journal
+        for position, entry in enumerate(journal[self._seen :], self._seen + 1):
+            if entry.kind == "begin" and entry.child in self._names:
+                self._start(position, entry)
+            elif entry.kind == "cancel" and entry.begin in self._children:
+                self._children[entry.begin][1].memory.cancel()
+        self._seen = len(journal)
+
+    def _start(self, position: int, entry: Entry) -> None:
+        name = entry.child
+        stub = self._world.stubs.get(name, self._names[name])
         if name not in self._world.stubs and isinstance(stub, str | Workflow):
             raise ValueError(f"the workflow {name!r} can't be played; give it a stub: children={{{name!r}: OUTPUT}}")
-        if isinstance(stub, TaskError):
-            return failure_of(stub)
+        id = f"{self._id}-{self.round}-{entry.call}" if self.round else f"{self._id}-{entry.call}"
+        child = _Run(self._world, stub if callable(stub) else lambda: None, entry.value or NULL, id, [])
         if not callable(stub):
-            return encode(stub)
-        status, ended = _Run(self._world, stub, input, run_id, []).to_end()
+            child.life, child.ended = iter(()), failure_of(stub) if isinstance(stub, TaskError) else encode(stub)
+        self._children[position] = entry, child
+        child._move()
+
+    def _move(self) -> float:
+        due = next(self.life, None)
         # A run that needs attention has not ended, so its parent goes on waiting.
-        return None if status == "needs_attention" else ended
+        if due is None and self.status != "needs_attention":
+            self.memory.ended_at = min(self.memory.ended_at, self._world.now)
+        return math.inf if due is None else due
+
+    def _move_children(self) -> float:
+        return min((child._move() for _, child in self._children.values()), default=math.inf)
+
+    def _close_children(self) -> Iterator[float]:
+        for _, child in self._children.values():
+            child.memory.cancel()
+        while (due := self._move_children()) < math.inf:
+            yield due
+        for position, (begun, child) in self._children.items():
+            if position and begun.undo and isinstance(child.ended, Payload):
+                self.memory.journal.append(_end_of_child(begun, position, child))
+        self._children.clear()
 
 
-def _execute(handler: Handler, job: Job, memory: _Memory) -> Result:
-    # An empty context and another thread, as in a worker. The caller may have an event loop itself.
-    if not handler.is_async:
-        return contextvars.Context().run(handler.run, job, memory)
-    with ThreadPoolExecutor(1) as pool:
-        return pool.submit(asyncio.run, handler.run_async(job, memory)).result()
-
-
-def _answer(values: Sequence[Payload]) -> Future[None]:
-    future = running_future()
-    if (size := max(len(value.data) for value in values)) > PAYLOAD_BYTES_MAX:
-        future.set_exception(CheckpointRefused(f"the value has {size} bytes, more than {PAYLOAD_BYTES_MAX}"))
-    else:
-        future.set_result(None)
-    return future
+def _end_of_child(begun: Entry, position: int, child: _Run) -> Entry:
+    ended = child.ended or TaskError("QuorusChildFailed", "the child run was cancelled")
+    value, failure = (ended, None) if isinstance(ended, Payload) else (None, ended)
+    entry = dataclasses.replace(begun, kind="wait", begin=position, child="", child_run_id=child._id)
+    return dataclasses.replace(entry, value=value, failure=failure)
 
 
 def _moment(at: waits.Time, start: float) -> float:

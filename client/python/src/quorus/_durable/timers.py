@@ -13,7 +13,7 @@ from typing import Any
 
 from quorus._durable.entries import Wait
 
-REMEDY = "To limit a wait, use ctx.receive(names, timeout=...), or the `timeout` of the child's workflow"
+REMEDY = "To limit a wait, use ctx.receive(names, timeout=...), or let it race with ctx.wait"
 
 
 def before_end_of(wait: Wait, now: float, loop: asyncio.AbstractEventLoop) -> list[Any]:

@@ -11,9 +11,11 @@ from typing import Any
 from quorus._durable import results
 from quorus._durable.entries import NULL, Entry
 from quorus._durable.journal import check_readable
+from quorus._durable.marks import Mark, Origin
 from quorus._errors import ConfigError, TaskError
 from quorus._values import convertible, decode, name_of, resolve
-from quorus._worker.context import AsyncContext, BaseContext, Context
+from quorus._worker.base_context import BaseContext
+from quorus._worker.context import AsyncContext, Context
 from quorus._worker.handler import Handler, is_async, is_context
 from quorus._workflow.builder import undo_name
 
@@ -49,14 +51,26 @@ class _Undo:
             await ctx.step(name, call, function)
 
     def _calls(self, ctx: BaseContext) -> Iterator[tuple[str, Callable[[], object]]]:
-        for entry in reversed(ctx._job.undo):
-            # A child run that has failed was compensated by itself.
-            if entry.failure:
-                continue
+        for entry in _to_undo(ctx._job.undo):
             if entry.undo not in self._functions:
                 raise TaskError("UnknownUndo", f"this worker has no function `{entry.undo}` to undo `{entry.name}`")
             function = self._functions[entry.undo]
             yield f"undo {entry.name}", functools.partial(function, *_arguments(function, entry, ctx))
+
+
+def _to_undo(entries: Sequence[Entry]) -> Iterator[Entry]:
+    """Yield the calls that have a result and the steps that are in doubt, newest first."""
+    seen = set()
+    for entry in reversed(entries):
+        # A child run that has failed was compensated by itself.
+        if entry.failure or (entry.kind == "begin" and entry.child):
+            continue
+        mark = Mark.unpack(entry.fingerprint)
+        # After a retry, a step begins again, and its arguments may differ.
+        call = mark.branch if mark and mark.origin is Origin.MAIN else (entry.name, entry.call, entry.fingerprint)
+        if entry.kind != "begin" or call not in seen:
+            yield entry
+        seen.add(call)
 
 
 def _arguments(function: Callable[..., object], entry: Entry, ctx: BaseContext) -> Iterator[object]:
@@ -65,6 +79,9 @@ def _arguments(function: Callable[..., object], entry: Entry, ctx: BaseContext) 
     # The output of a child run has no tags.
     read = results.restore if entry.kind == "step" else decode
     for role, kind in _parameters(function):
+        if role == "result" and entry.kind == "begin":
+            yield None
+            continue
         try:
             yield read(value, kind) if role == "result" else decode(ctx._job.input, kind) if role else ctx
         except ValueError as error:

@@ -19,12 +19,20 @@ _LAST_TIME = 253_402_300_799.999
 """The last millisecond of the year 9999. Nodes refuse later times."""
 
 
-class Signal(NamedTuple):
-    """A signal that a function has received."""
-
+class _Signal(NamedTuple):
     name: str
     value: Any
     sender: str
+
+
+class Signal(_Signal):
+    """A signal that a function has received. It unpacks to ``name``, ``value`` and ``sender``.
+
+    Attributes:
+        id: The id of the signal, to which ``ctx.reply`` answers.
+    """
+
+    id = ""
 
 
 def timed(time: Time) -> Wait:
@@ -56,7 +64,11 @@ def for_signals(names: str | Sequence[str], timeout: Time | None) -> Wait:
 
 def signal_in(entry: Entry, kind: Any) -> Signal | None:
     """Return the signal that has ended a wait."""
-    return Signal(entry.signal, decode(entry.value or NULL, kind), entry.sender) if entry.signal else None
+    if not entry.signal:
+        return None
+    signal = Signal(entry.signal, decode(entry.value or NULL, kind), entry.sender)
+    signal.id = entry.signal_id
+    return signal
 
 
 def output_in(entry: Entry, kind: Any) -> Any:

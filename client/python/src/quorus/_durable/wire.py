@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import math
-from typing import cast
+from typing import Any, cast
 
-from quorus._durable.entries import Entry, Kind, Suspension
+from quorus._durable.entries import Entry, Kind, Options, Suspension, Wait
 from quorus._encryption import Cipher
 from quorus._errors import TaskError
 from quorus._proto import Message, v1, word
 from quorus._values import Payload
 
-_TEXTS = ("undo", "signal", "sender", "child_run_id")
+_TEXTS = ("undo", "signal", "sender", "child_run_id", "child", "signal_id")
 
 
 def entry_from(entry: Message, cipher: Cipher | None) -> Entry:
@@ -37,12 +37,14 @@ def entry_from(entry: Message, cipher: Cipher | None) -> Entry:
             retry_after=given.retry_after_ms / 1000 or None,
         )
     kind, texts = cast("Kind", word(entry, "kind")), {name: getattr(entry, name) for name in _TEXTS}
-    return Entry(
-        kind, entry.name, entry.call, entry.after, entry.fingerprint, payload(entry, "value"), failure, **texts
-    )
+    began, ended = (time.seconds + time.nanos / 1e9 for time in (entry.started_at, entry.ended_at))
+    which = (kind, entry.name, entry.call, entry.after, entry.fingerprint)
+    return Entry(*which, payload(entry, "value"), failure, began, ended, begin=entry.begin, **texts)
 
 
-def entry_message(entry: Entry, value: Payload | None, failure: Message | None) -> Message:
+def entry_message(
+    entry: Entry, options: Options, value: Payload | None = None, failure: Message | None = None
+) -> Message:
     """Return a ``JournalEntry`` with a value and a failure that may leave the worker."""
     return v1.JournalEntry(
         kind=f"JOURNAL_KIND_{entry.kind.upper()}",
@@ -54,22 +56,37 @@ def entry_message(entry: Entry, value: Payload | None, failure: Message | None) 
         failure=failure,
         started_at=_timestamp(entry.started_at) if entry.started_at else None,
         ended_at=_timestamp(entry.ended_at) if entry.ended_at else None,
+        begin=entry.begin,
         **{name: getattr(entry, name) for name in _TEXTS},
+        **options._asdict(),
     )
 
 
-def suspended(suspension: Suspension, child_input: Payload | None) -> Message:
-    """Return a ``TaskSuspended``. Times are rounded up, so that no wait ends early."""
-    wait = suspension.wait
-    return v1.TaskSuspended(
-        journal_length=suspension.journal_length,
-        entry=entry_message(suspension.entry, None, None),
-        for_ms=None if wait.seconds is None else _milliseconds(wait.seconds),
-        until=None if wait.until is None else _timestamp(_milliseconds(wait.until) / 1000),
-        signals=wait.signals,
-        child=wait.child,
-        child_input=child_input and child_input._asdict(),
+def suspended(suspension: Suspension, options: Options, child_input: Payload | None) -> Message:
+    """Return a ``TaskSuspended``. ``child_input`` is for a single child run that has not begun."""
+    length, (entry, wait) = suspension.journal_length, suspension.waits[0]
+    if len(suspension.waits) > 1 or entry.begin:
+        return v1.TaskSuspended(journal_length=length, waits=waits_message(suspension, options))
+    child = {"child": wait.child, "child_input": child_input and child_input._asdict()}
+    return v1.TaskSuspended(journal_length=length, **_wait_fields(entry, wait, options), **child)
+
+
+def waits_message(suspension: Suspension, options: Options) -> Message:
+    """Return a ``JournalWaits``."""
+    return v1.JournalWaits(
+        waits=[_wait_fields(entry, wait, options) for entry, wait in suspension.waits if not wait.child],
+        children=[entry.begin for entry, wait in suspension.waits if wait.child],
     )
+
+
+def _wait_fields(entry: Entry, wait: Wait, options: Options) -> dict[str, Any]:
+    """Times are rounded up, so that no wait ends early."""
+    return {
+        "entry": entry_message(entry, options),
+        "for_ms": None if wait.seconds is None else _milliseconds(wait.seconds),
+        "until": None if wait.until is None else _timestamp(_milliseconds(wait.until) / 1000),
+        "signals": wait.signals,
+    }
 
 
 def _milliseconds(seconds: float) -> int:

@@ -9,20 +9,22 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any, Protocol
 
-from quorus._durable import wire
-from quorus._durable.entries import Entry, Suspension
+from quorus._durable import replies, wire
+from quorus._durable.entries import FORMAT, Entry, Options, Suspension
 from quorus._encryption import Cipher
-from quorus._errors import Cancelled, CheckpointRefused, EncryptionError, TaskError
+from quorus._errors import Cancelled, CheckpointRefused, Continued, EncryptionError, Mistake, Released, TaskError
 from quorus._proto import PAYLOAD_BYTES_MAX, Message, v1
 from quorus._secrets.mask import Mask
 from quorus._secrets.provider import Resolver, insert
 from quorus._values import Payload
 from quorus._worker.handler import Handler
-from quorus._worker.job import Cancellation, Job, Result, running_future
+from quorus._worker.job import Blocked, Cancellation, Job, Result, failed_future, running_future
 from quorus._worker.leases import Action, Leases
 from quorus._worker.lines import LINE_BYTES_MAX, TEXT_BYTES_MAX, cut
 
 logger = logging.getLogger("quorus.worker")
+
+NOBODY_ASKED = "the function says that it was cancelled, but nobody asked it to stop"
 
 _NO_MASK = Mask()
 
@@ -35,11 +37,23 @@ class Owner(Protocol):
     resolver: Resolver
     cipher: Cipher | None
 
+    @property
+    def is_working(self) -> bool:
+        """False once the worker shuts down."""
+
     def carry_out(self, actions: list[Action]) -> None:
         """Carry out actions. The caller holds the lock."""
 
     def ended(self, attempt: Attempt, outcome: Message) -> None:
         """Take the outcome of an attempt. The caller holds the lock."""
+
+
+def options_for(handler: Handler, task: Message) -> Options:
+    """Return the options that are in force. A function stays repairable when older code gets its journal."""
+    if task.format < FORMAT:
+        return Options()
+    is_repairable = handler.options.repairable or any(entry.repairable for entry in task.journal)
+    return handler.options._replace(repairable=is_repairable)
 
 
 class Attempt:
@@ -69,6 +83,9 @@ class Attempt:
         self._stored: Message | None = task.checkpoint if task.HasField("checkpoint") else None
         self._pending: dict[int, tuple[Message, Future[None]]] = {}
         self._has_lease = True
+        self._answer: tuple[int, Future[Sequence[Entry]]] | None = None
+        self._options = options_for(handler, task)
+        self._is_tidying = False
 
     def __str__(self) -> str:
         return f"attempt {self.task.attempt} of step {self.task.step} of run {self.task.run_id}"
@@ -90,20 +107,21 @@ class Attempt:
                 given, checkpoint = owner.cipher.decrypt(given), checkpoint and owner.cipher.decrypt(checkpoint)
             journal, undo = ([wire.entry_from(one, owner.cipher) for one in part] for part in (task.journal, task.undo))
         except TaskError as error:
-            return error
+            return self._blocking(error)
         except EncryptionError as error:
-            return TaskError("DecryptionFailed", str(error), nothing_done=True)
+            return self._blocking(TaskError("DecryptionFailed", str(error), nothing_done=True))
+        self._is_tidying = any(entry.kind == "stop" for entry in journal)
         del task.journal[:], task.undo[:]
         if self.cancellation():
             return Cancelled(nothing_done=True)
         key = owner.cipher.fingerprint_key if owner.cipher else b""
-        return Job(task, given, checkpoint, self._mask, journal, undo, key)
+        return Job(task, given, checkpoint, self._mask, journal, undo, key, self._options)
 
     def finish(self, result: Result) -> None:
         """Report how the function ended."""
-        if isinstance(result, Cancelled) and not self.cancellation():
-            result = TaskError("Cancelled", "the function says that it was cancelled, but nobody asked it to stop")
-        fields = self._protected(result) if isinstance(result, Payload | TaskError | Suspension) else None
+        if isinstance(result, Cancelled) and not self.cancellation() and not self._is_tidying:
+            result = self._blocking(TaskError("Cancelled", NOBODY_ASKED))
+        fields = None if isinstance(result, Cancelled | Released) else self._protected(result)
         with self._owner.lock:
             self._end(fields or self._stopped(result))
 
@@ -113,33 +131,45 @@ class Attempt:
         logger.error("%s could not be executed", self, exc_info=None if may_reveal else error)
         self.finish(TaskError("WorkerError", f"{type(error).__name__}: {error}"))
 
-    def _protected(self, result: Payload | TaskError | Suspension) -> dict[str, Any]:
+    def _blocking(self, error: TaskError) -> Blocked | TaskError:
+        """Return the result for an error that another worker may not have."""
+        return Blocked(error) if self._options.repairable else error
+
+    def _protected(self, result: Payload | TaskError | Suspension | Blocked | Continued) -> dict[str, Any]:
         """Mask and encrypt a result, and make it fit into a message."""
         try:
-            if isinstance(result, TaskError):
-                return self._failed(result)
-            if isinstance(result, Suspension):
-                return self._suspended(result)
-            output = self._outgoing(result)
+            return self._outcome(result)
         except EncryptionError as error:
-            return self._failed(TaskError("EncryptionFailed", str(error), retryable=False))
-        if len(output.data) > PAYLOAD_BYTES_MAX:
-            message = f"the output has {len(output.data)} bytes, more than {PAYLOAD_BYTES_MAX}; store it elsewhere"
-            return self._failed(TaskError("OutputTooLarge", message, retryable=False))
-        return {"succeeded": v1.Payload(data=output.data, encoding=output.encoding)}
+            return self._outcome(self._blocking(Mistake("EncryptionFailed", str(error))))
+        except Mistake as mistake:
+            return self._outcome(self._blocking(mistake))
 
-    def _suspended(self, suspension: Suspension) -> dict[str, Any]:
-        given = suspension.wait.child_input
-        given = given and self._outgoing(given)
-        if given and len(given.data) > PAYLOAD_BYTES_MAX:
-            message = f"the input of the child run has {len(given.data)} bytes, more than {PAYLOAD_BYTES_MAX}"
-            return self._failed(TaskError("InvalidStep", message, retryable=False))
-        return {"suspended": wire.suspended(suspension, given)}
+    def _outcome(self, result: Payload | TaskError | Suspension | Blocked | Continued) -> dict[str, Any]:
+        match result:
+            case TaskError():
+                return {"failed": self._logged("failed", result)}
+            case Blocked():
+                return {"blocked": self._logged("is blocked until other code is deployed", result.error)}
+            case Suspension(waits=[(entry, wait)]) if wait.child_input and not entry.begin:
+                given = self._fitting(wait.child_input, "InvalidStep", "the input of the child run")
+                return {"suspended": wire.suspended(result, self._options, given)}
+            case Suspension():
+                return {"suspended": wire.suspended(result, self._options, None)}
+            case Continued():
+                given = self._fitting(result.input, "InvalidStep", "the input of the next round")
+                return {"continued": {"input": given._asdict(), **self._options._asdict()}}
+        return {"succeeded": self._fitting(result, "OutputTooLarge", "the output")._asdict()}
 
-    def _failed(self, error: TaskError) -> dict[str, Any]:
+    def _fitting(self, payload: Payload, kind: str, what: str) -> Payload:
+        payload = self._outgoing(payload)
+        if (size := len(payload.data)) > PAYLOAD_BYTES_MAX:
+            raise Mistake(kind, f"{what} has {size} bytes, more than {PAYLOAD_BYTES_MAX}; store it elsewhere")
+        return payload
+
+    def _logged(self, how: str, error: TaskError) -> Message:
         failure = self._failure(error)
-        logger.warning("%s failed: %s", self, TaskError(failure.type, failure.message))
-        return {"failed": failure}
+        logger.warning("%s %s: %s", self, how, TaskError(failure.type, failure.message))
+        return failure
 
     def _outgoing(self, payload: Payload) -> Payload:
         payload = self._mask.payload(payload)
@@ -198,19 +228,36 @@ class Attempt:
 
     def store(self, checkpoint: Payload) -> Future[None]:
         """See ``Reporter``."""
-        return self._send(lambda: v1.Payload(**self._sealed(checkpoint, "checkpoint", is_whole=True)._asdict()))
+        return self._send(
+            lambda: v1.Payload(**self._sealed(checkpoint, "checkpoint", Cipher.encrypt_checkpoint)._asdict())
+        )
 
     def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
         """See ``Reporter``."""
         return self._send(lambda: v1.JournalAppend(offset=offset, entries=[self._entry(one) for one in entries]))
 
-    def _entry(self, entry: Entry) -> Message:
-        value = entry.value and self._sealed(entry.value, "value", is_whole=entry.kind == "step")
-        return wire.entry_message(entry, value, entry.failure and self._failure(entry.failure))
+    def poll(self, waits: Suspension) -> Future[None]:
+        """See ``Reporter``."""
+        if not self._owner.is_working:
+            return failed_future(Released())
+        return self._send(
+            lambda: v1.JournalAppend(offset=waits.journal_length, poll=wire.waits_message(waits, self._options))
+        )
 
-    def _sealed(self, payload: Payload, what: str, *, is_whole: bool) -> Payload:
+    def answer(self, offset: int) -> Future[Sequence[Entry]]:
+        """See ``Reporter``."""
+        self._answer = offset, running_future()
+        return self._answer[1]
+
+    def _entry(self, entry: Entry) -> Message:
+        is_reply = entry.kind == "publish" and entry.name == replies.NAME
+        encrypt = Cipher.encrypt_checkpoint if entry.kind == "step" else Cipher.encrypt
+        value = entry.value and self._sealed(entry.value, "value", Cipher.encrypt_reply if is_reply else encrypt)
+        return wire.entry_message(entry, self._options, value, entry.failure and self._failure(entry.failure))
+
+    def _sealed(self, payload: Payload, what: str, encrypt: Callable[[Cipher, Payload], Payload]) -> Payload:
         if cipher := self._owner.cipher:
-            payload = cipher.encrypt_checkpoint(payload) if is_whole else cipher.encrypt(payload)
+            payload = encrypt(cipher, payload)
         if (size := len(payload.data)) > PAYLOAD_BYTES_MAX:
             raise CheckpointRefused(f"the {what} has {size} bytes, more than {PAYLOAD_BYTES_MAX}; store it elsewhere")
         return payload
@@ -220,8 +267,7 @@ class Attempt:
         try:
             payload = make()
         except (EncryptionError, CheckpointRefused) as error:
-            future.set_exception(error if isinstance(error, CheckpointRefused) else CheckpointRefused(str(error)))
-            return future
+            return failed_future(error if isinstance(error, CheckpointRefused) else CheckpointRefused(str(error)))
         with owner.lock:
             if self._has_lease:
                 self._checkpoint_count += 1
@@ -280,8 +326,18 @@ class Attempt:
             else:
                 future.set_exception(CheckpointRefused(refusal))
 
+    def answered(self, answer: Message) -> None:
+        """Take a ``JournalAnswer``. One for another length of the journal is late, and is ignored."""
+        if self._answer is None or self._answer[0] != answer.offset or not answer.entries:
+            return
+        (_, future), self._answer = self._answer, None
+        try:
+            future.set_result([wire.entry_from(entry, self._owner.cipher) for entry in answer.entries])
+        except EncryptionError as error:
+            future.set_exception(error)
+
     def _stopped(self, result: Result) -> dict[str, Any]:
-        if isinstance(result, Cancelled) and self.told and self.told.reason != "shutdown":
+        if isinstance(result, Cancelled) and (self.told.reason != "shutdown" if self.told else self._is_tidying):
             return {"cancelled": {"nothing_done": result.nothing_done}}
         pending = [payload for payload, _ in self._pending.values() if isinstance(payload, v1.Payload)]
         newest = pending[-1] if pending else self._stored

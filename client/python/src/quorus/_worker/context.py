@@ -3,182 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import copy
 import inspect
-import logging
-import math
-import re
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from concurrent.futures import Future
-from contextvars import ContextVar
-from datetime import datetime, timedelta, timezone
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from datetime import datetime, timedelta
 from typing import Any, ParamSpec, TypeVar, overload
 
-from typing_extensions import Self
-
-from quorus._durable import results, waits
-from quorus._durable.entries import NULL, Entry, Wait
-from quorus._durable.journal import AsyncJournal, BlockingJournal, Journal
+from quorus._durable import waits
+from quorus._durable.async_journal import AsyncJournal
+from quorus._durable.entries import Entry
+from quorus._durable.handles import AsyncChildHandle, ChildHandle
+from quorus._durable.journal import BlockingJournal
 from quorus._durable.matching import Call
 from quorus._durable.waits import Signal
-from quorus._errors import Cancelled, CheckpointRefused
-from quorus._values import Payload, decode, encode, name_of
-from quorus._worker.job import Cancellation, Job, Reporter
-from quorus._workflow.builder import Child, child_name, undo_name
+from quorus._errors import TaskError
+from quorus._values import Payload, name_of
+from quorus._worker.base_context import BaseContext, same
+from quorus._workflow.builder import Child
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-current_context: ContextVar[BaseContext | None] = ContextVar("quorus_context", default=None)
-
-
-class BaseContext:
-    """What :class:`Context` and :class:`AsyncContext` have in common.
-
-    Attributes:
-        step_id: The step of the workflow that this task is for.
-        attempt: 1 for the first.
-        idempotency_key: The same for every attempt of this step, until a person retries or restarts it. Send it to
-            services that recognise repeated requests.
-        token: Higher for each later attempt. A database can refuse lower ones, whose worker has lost its lease.
-        in_doubt: True if an earlier attempt may have had an effect, or may still have one.
-        traceparent: The W3C trace context to pass on. May be empty, like ``tracestate``.
-    """
-
-    def __init__(self, job: Job, reporter: Reporter, journal: Journal) -> None:
-        self._job = job
-        self._reporter = reporter
-        self._journal = journal
-        self._undo = ""
-        task = job.task
-        self.namespace: str = task.namespace
-        self.workflow: str = task.workflow
-        self.run_id: str = task.run_id
-        self.run_uid: str = task.run_uid
-        self.step_id: str = task.step
-        self.attempt: int = task.attempt
-        self.idempotency_key: str = task.idempotency_key
-        self.token: int = task.token
-        self.in_doubt: bool = task.in_doubt
-        self.traceparent: str = task.traceparent
-        self.tracestate: str = task.tracestate
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} run={self.run_id!r} step={self.step_id!r} attempt={self.attempt}>"
-
-    @property
-    def labels(self) -> Mapping[str, str]:
-        """The labels of the step."""
-        return dict(self._job.task.labels)
-
-    @property
-    def cancellation(self) -> Cancellation | None:
-        """The request to stop, or ``None`` while the attempt may go on."""
-        return self._reporter.cancellation()
-
-    def raise_if_cancelled(self) -> None:
-        """Raise :class:`Cancelled` if the attempt was told to stop."""
-        if self.cancellation:
-            raise Cancelled
-
-    @overload
-    def last_checkpoint(self, type: type[T]) -> T | None: ...
-    @overload
-    def last_checkpoint(self, type: Any = Any) -> Any: ...
-    def last_checkpoint(self, type: Any = Any) -> Any:
-        """Return the last checkpoint of an earlier attempt, converted to ``type``.
-
-        ``None`` if there is none, or if it does not fit the type. A line in the step's log then says so.
-        """
-        if self._job.checkpoint is None:
-            return None
-        try:
-            return decode(self._job.checkpoint, type)
-        except ValueError as error:
-            self.log(f"the last checkpoint is not used: {error}")
-            return None
-
-    def log(self, text: object) -> None:
-        """Write to the step's log, which ``quorus runs logs`` shows. Secrets and decrypted inputs are masked."""
-        for line in re.split(r"\r?\n", self._job.mask.text(str(text))):
-            self._reporter.log(line)
-
-    def progress(self) -> None:
-        """Report progress. Only steps with a ``heartbeat_timeout`` need this: leases are renewed without it."""
-        self._reporter.progress()
-
-    def add_usage(self, unit: str, amount: float) -> None:
-        """Add to what the attempt has used, for budgets and costs: ``add_usage("usd", 0.25)``."""
-        if not (re.fullmatch("[!-~]{1,200}", unit) and 0 <= amount < math.inf):
-            self.log(f"{unit}={amount} is not counted as usage, expected a word in ASCII and an amount from 0")
-        elif amount:
-            self._reporter.add_usage(self._job.mask.text(unit), float(amount))
-
-    def with_undo(self, undo: Callable[..., object]) -> Self:
-        """Return a context whose steps and child runs are undone by a function if the run fails or is cancelled.
-
-        The task declares the function: ``@worker.task(undo=[release])``. It gets the result of the step, and may also
-        take the input of the task and the context. A step without a result is not undone; see :meth:`Context.add_undo`.
-
-        Example:
-            >>> stock = ctx.with_undo(release).step("reserve", reserve, order)
-        """
-        context = copy.copy(self)
-        context._undo = undo_name(undo)
-        return context
-
-    def _step(self, name: str, function: Callable[..., object], args: object, kwargs: object) -> tuple[Call, Any]:
-        if not isinstance(name, str):
-            raise TypeError("a step needs a name before its function: ctx.step('reserve', reserve, order)")
-        try:
-            kind = results.recordable_type(function)
-        except TypeError as error:
-            self._journal.fail("InvalidStep", f"the step `{name}` is not called: {error}")
-        return self._journal.make("step", name, (args, kwargs, function), self._undo), kind
-
-    def _result(self, entry: Entry, kind: Any) -> Any:
-        """Return a result as it is recorded, so that each attempt gets the same value."""
-        try:
-            return results.restore(entry.value or NULL, kind)
-        except ValueError as error:
-            message = f"the result of the step `{entry.name}` does not fit its annotation: {error}"
-            self._journal.fail("InvalidStep", message)
-
-    def _now(self) -> datetime:
-        return datetime.fromtimestamp(self._reporter.now(), timezone.utc)
-
-    def _wait(self, time: waits.Time) -> Call:
-        return self._timed("wait", waits.timed(time))
-
-    def _receive(self, names: str | Sequence[str], timeout: waits.Time | None) -> Call:
-        wait = waits.for_signals(names, timeout)
-        return self._timed(", ".join(wait.signals), wait)
-
-    def _timed(self, name: str, wait: Wait) -> Call:
-        if waits.is_too_late(wait, self._reporter.now()):
-            self._journal.fail("InvalidStep", "a wait can't end after the year 9999")
-        return self._journal.make("wait", name, (), wait=wait)
-
-    def _child(self, workflow: Child, input: object) -> Call:
-        wait = Wait(child=child_name(workflow), child_input=None if input is None else encode(input))
-        if wait.child_input and self._job.mask.payload(wait.child_input) != wait.child_input:
-            remedy = "the child's definition must name the secret itself"
-            self._journal.fail("InvalidStep", f"the input of the child `{wait.child}` has a secret; {remedy}")
-        return self._journal.make("wait", wait.child, [input], self._undo, wait)
-
-    def _publish(self, name: str, value: object) -> tuple[Call, Callable[[], Payload]]:
-        if not name:
-            raise ValueError("a published value needs a name")
-        payload = self._job.mask.payload(encode(value))
-        return self._journal.make("publish", name, ()), lambda: payload
-
-    def _store(self, value: object) -> Future[None]:
-        self._journal.note_own_checkpoint()
-        try:
-            payload = encode(value)
-        except (TypeError, ValueError) as error:
-            raise CheckpointRefused(f"the checkpoint is not JSON: {error}") from None
-        return self._reporter.store(self._job.mask.payload(payload))
 
 
 class Context(BaseContext):
@@ -211,6 +54,7 @@ class Context(BaseContext):
         called at least once, not exactly once. Several threads may call steps at a time.
 
         Raises:
+            StepInterrupted: See :meth:`at_most_once`.
             StepFailed: The function has raised. That is recorded if the task goes on with another call, or returns.
             TaskError: ``StepOrderChanged`` if an earlier attempt has recorded another name at this position.
             Cancelled: The attempt was told to stop, so the function was not called.
@@ -221,6 +65,7 @@ class Context(BaseContext):
         call, kind = self._step(name, function, args, kwargs)
 
         def execute() -> Payload:
+            self._journal.check_not_interrupted(call)
             if inspect.iscoroutine(value := function(*args, **kwargs)):
                 value.close()
                 self._journal.fail("InvalidStep", unfit)
@@ -238,7 +83,7 @@ class Context(BaseContext):
             >>> ctx.add_undo("charge", refund, key)
             >>> ctx.step("charge", charge, cents, key)
         """
-        self.with_undo(undo).step(f"begin {name}", lambda given: given, value)
+        self.with_undo(undo).step(f"begin {name}", same, value)
 
     def now(self) -> datetime:
         """Return the current time in UTC. It is recorded as a step, so each attempt gets the same one."""
@@ -257,9 +102,18 @@ class Context(BaseContext):
         """Wait like :meth:`wait` for the oldest signal with one of the names. ``None`` at the timeout.
 
         Raises:
-            ValueError: The value of the signal does not fit ``type``. The signal is used up.
+            ValueError: The value of the signal does not fit ``type``. The signal is used up. A repairable function
+                does not get such a signal, and goes on waiting.
         """
-        return waits.signal_in(self._journal.result(self._receive(names, timeout)), type)
+        call = self._receive(waits.for_signals(names, timeout))
+        while refusal := self._refusal(entry := self._journal.result(call), type):
+            self._journal.result(*refusal)
+            call = self._receive_again(call, entry)
+        return waits.signal_in(entry, type)
+
+    def reply(self, signal: Signal | str, value: object = None, *, error: TaskError | None = None) -> None:
+        """Answer ``run.ask`` with a value, or with the type and message of an error. ``signal`` may be its id."""
+        self._journal.result(*self._reply(signal, value, error))
 
     @overload
     def child(self, workflow: Child, input: object = None, *, type: type[T]) -> T: ...
@@ -271,7 +125,15 @@ class Context(BaseContext):
         Raises:
             ChildFailed: The run did not succeed.
         """
-        return waits.output_in(self._journal.result(self._child(workflow, input)), type)
+        return self._journal.output_in(self._journal.result(self._child(workflow, input)), type)
+
+    @overload
+    def start_child(self, workflow: Child, input: object = None, *, type: type[T]) -> ChildHandle[T]: ...
+    @overload
+    def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> ChildHandle[Any]: ...
+    def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> ChildHandle[Any]:
+        """Start a run as :meth:`child` does, and return at once. The run is cancelled when the function ends."""
+        return ChildHandle(self._journal, self._child(workflow, input, is_started=True), type)
 
     def publish(self, name: str, value: object) -> None:
         """Store a value that callers read with ``run.state(name)`` and ``run.follow(name)``."""
@@ -307,6 +169,7 @@ class AsyncContext(BaseContext):
         call, kind = self._step(name, function, args, kwargs)
 
         async def execute() -> Payload:
+            self._journal.check_not_interrupted(call)
             value = function(*args, **kwargs)
             return self._journal.recorded(call, await value if inspect.isawaitable(value) else value, kind)
 
@@ -314,7 +177,7 @@ class AsyncContext(BaseContext):
 
     def add_undo(self, name: str, undo: Callable[..., object], value: object = None) -> Coroutine[Any, Any, object]:
         """See :meth:`Context.add_undo`."""
-        return self.with_undo(undo).step(f"begin {name}", lambda given: given, value)
+        return self.with_undo(undo).step(f"begin {name}", same, value)
 
     def now(self) -> Coroutine[Any, Any, datetime]:
         """See :meth:`Context.now`."""
@@ -328,15 +191,36 @@ class AsyncContext(BaseContext):
         self, names: str | Sequence[str], timeout: float | timedelta | datetime | None = None, *, type: Any = Any
     ) -> Coroutine[Any, Any, Signal | None]:
         """See :meth:`Context.receive`."""
-        return self._await(self._receive(names, timeout), lambda entry: waits.signal_in(entry, type))
+        return self._signal(self._receive(waits.for_signals(names, timeout)), type)
+
+    async def _signal(self, call: Call, kind: Any) -> Signal | None:
+        while refusal := self._refusal(entry := await self._journal.result(call), kind):
+            await self._journal.result(*refusal)
+            call = self._receive_again(call, entry)
+        return waits.signal_in(entry, kind)
+
+    def reply(
+        self, signal: Signal | str, value: object = None, *, error: TaskError | None = None
+    ) -> Coroutine[Any, Any, None]:
+        """See :meth:`Context.reply`."""
+        call, execute = self._reply(signal, value, error)
+        return self._await(call, lambda _: None, execute)
 
     @overload
     def child(self, workflow: Child, input: object = None, *, type: type[T]) -> Coroutine[Any, Any, T]: ...
     @overload
     def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]: ...
     def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]:
-        """See :meth:`Context.child`."""
-        return self._await(self._child(workflow, input), lambda entry: waits.output_in(entry, type))
+        """See :meth:`Context.child`. The run is cancelled with the code that awaits it."""
+        return self._await(self._child(workflow, input), lambda entry: self._journal.output_in(entry, type))
+
+    @overload
+    def start_child(self, workflow: Child, input: object = None, *, type: type[T]) -> AsyncChildHandle[T]: ...
+    @overload
+    def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> AsyncChildHandle[Any]: ...
+    def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> AsyncChildHandle[Any]:
+        """See :meth:`Context.start_child`. Awaiting the handle waits for the end of the run."""
+        return AsyncChildHandle(self._journal, self._child(workflow, input, is_started=True), type)
 
     def publish(self, name: str, value: object) -> Coroutine[Any, Any, None]:
         """See :meth:`Context.publish`."""
@@ -345,21 +229,3 @@ class AsyncContext(BaseContext):
 
     async def _await(self, call: Call, read: Callable[[Entry], T], execute: Callable[[], Any] | None = None) -> T:
         return read(await self._journal.result(call, execute))
-
-
-class LogHandler(logging.Handler):
-    """Copies what task functions log with ``logging`` to the logs of their steps.
-
-    Example:
-        >>> logging.getLogger().addHandler(quorus.LogHandler())
-    """
-
-    def emit(self, record: logging.LogRecord) -> None:
-        """Write a record to the log of the attempt that has made it, if one has."""
-        context = current_context.get()
-        # The library's own records may be made under the worker's lock.
-        if context is not None and record.name.partition(".")[0] not in ("quorus", "grpc"):
-            try:
-                context.log(self.format(record))
-            except Exception:  # noqa: BLE001
-                self.handleError(record)

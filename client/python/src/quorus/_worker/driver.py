@@ -119,6 +119,11 @@ class Driver:
         self._told: str | None = None
         self._distrusted = 0
 
+    @property
+    def is_working(self) -> bool:
+        """See ``Owner``."""
+        return self._phase is _Phase.WORKING
+
     def start(self) -> None:
         """Begin to work."""
         self._preparing = background.submit(self._prepare())
@@ -288,6 +293,8 @@ class Driver:
                 if not refused.heartbeat_id:
                     logger.warning("the checkpoint of a released task was refused: %s", refused.message)
                 self.carry_out(leases.checkpoint_refused(refused))
+            case "journal" if response.journal.lease in self._running:
+                self._running[response.journal.lease].answered(response.journal)
             case "registered":
                 self._registered(now, response.registered)
             case "drain":

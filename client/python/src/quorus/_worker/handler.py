@@ -10,12 +10,15 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from quorus import _tracing
-from quorus._durable.failures import failure_of
-from quorus._durable.journal import AsyncJournal, BlockingJournal, Journal
-from quorus._errors import Cancelled, Released, StepFailed, TaskError
+from quorus._durable.async_journal import AsyncJournal
+from quorus._durable.entries import Options
+from quorus._durable.failures import failure_of, needs_other_code
+from quorus._durable.journal import BlockingJournal, Journal
+from quorus._errors import Cancelled, Continued, Mistake, Released, StepFailed, TaskError
 from quorus._values import convertible, decode, encode, name_of, resolve
-from quorus._worker.context import AsyncContext, BaseContext, Context, current_context
-from quorus._worker.job import Job, Reporter, Result
+from quorus._worker.base_context import BaseContext, current_context
+from quorus._worker.context import AsyncContext, Context
+from quorus._worker.job import Blocked, Job, Reporter, Result
 
 
 class Handler:
@@ -25,7 +28,15 @@ class Handler:
         undo: The names of the functions that may undo its steps.
     """
 
-    def __init__(self, function: Callable[..., Any], *, process: bool = False, undo: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        *,
+        process: bool = False,
+        undo: Sequence[str] = (),
+        options: Options | None = None,
+    ) -> None:
+        self.options = options or Options()
         self.function = function
         self.process = process
         self.undo = undo
@@ -46,6 +57,11 @@ class Handler:
         self._arguments: list[str] = []
         for parameter in parameters:
             self._add(parameter)
+
+    @property
+    def takes_input(self) -> bool:
+        """True if the function has a parameter for the input."""
+        return "input" in self._arguments
 
     def _add(self, parameter: inspect.Parameter) -> None:
         name = name_of(self.function)
@@ -77,7 +93,7 @@ class Handler:
             try:
                 ended = _output(self.function(*self._prepare(job, context)), journal)
             except BaseException as error:  # noqa: BLE001
-                ended = error
+                ended = _raised(error, journal)
             journal.close()
             return _result(ended, journal, context)
 
@@ -94,7 +110,7 @@ class Handler:
                 value = await asyncio.to_thread(call, *arguments) if self._is_wrapped else call(*arguments)
                 ended = _output(await value if inspect.isawaitable(value) else value, journal)
             except BaseException as error:  # noqa: BLE001
-                ended = error
+                ended = _raised(error, journal)
             await journal.close()
             return _result(ended, journal, context)
 
@@ -104,7 +120,7 @@ class Handler:
                 context if role == "context" else decode(job.input, self._input_type) for role in self._arguments
             ]
         except ValueError as error:
-            raise TaskError("InvalidInput", str(error), retryable=False, nothing_done=True) from None
+            raise Mistake("InvalidInput", str(error), nothing_done=True) from None
         current_context.set(context)
         return arguments
 
@@ -123,32 +139,42 @@ def _output(value: object, journal: Journal) -> Result:
     if inspect.iscoroutine(value):
         value.close()
         message = "the function has returned a coroutine: await it, or let its decorator use functools.wraps"
-        raise TaskError("InvalidOutput", message, retryable=False)
+        raise Mistake("InvalidOutput", message)
     journal.returned()
     try:
         return encode(value)
     except (TypeError, ValueError, RecursionError) as error:
-        raise TaskError("InvalidOutput", f"the output is not JSON: {error}", retryable=False) from None
+        raise Mistake("InvalidOutput", f"the output is not JSON: {error}") from None
+
+
+def _raised(error: BaseException, journal: Journal) -> BaseException:
+    # An `asyncio.TaskGroup` wraps the exception of its task.
+    if sys.version_info >= (3, 11):
+        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:  # noqa: F821
+            error = error.exceptions[0]
+    if isinstance(error, Continued):
+        journal.returned()
+    return error
 
 
 def _result(ended: Result | BaseException, journal: Journal, context: BaseContext) -> Result:
-    ended = journal.mistake or journal.suspension or ended
-    if not isinstance(ended, BaseException):
+    ended, job = journal.mistake or journal.suspension or ended, context._job
+    if isinstance(ended, Continued) or not isinstance(ended, BaseException):
         return ended
     result = _ending(ended, journal, context)
     # A step knows only about its own effect.
     if isinstance(result, TaskError | Cancelled) and journal.has_undo:
         result.nothing_done = False
-    if isinstance(result, TaskError):
-        _tracing.note_failure(context._job.mask.text(result.type))
-    return result
+    if not isinstance(result, TaskError):
+        return result
+    _tracing.note_failure(job.mask.text(result.type))
+    is_mistake = ended is journal.mistake or isinstance(ended, Mistake)
+    if job.only_replays and (is_mistake or journal.lacks_calls):
+        return Blocked(result)
+    return Blocked(result) if job.options.repairable and (is_mistake or needs_other_code(ended)) else result
 
 
 def _ending(error: BaseException, journal: Journal, context: BaseContext) -> Result:
-    # An `asyncio.TaskGroup` wraps the exception of its task.
-    if sys.version_info >= (3, 11):
-        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:  # noqa: F821
-            error = error.exceptions[0]
     if isinstance(error, Released):
         return Released()
     if isinstance(error, Cancelled | asyncio.CancelledError):
@@ -159,7 +185,7 @@ def _ending(error: BaseException, journal: Journal, context: BaseContext) -> Res
         frames = raised.__traceback__
         while frames and frames.tb_frame.f_globals.get("__name__", "").startswith(("quorus.", "contextlib")):
             frames = frames.tb_next
-        context.log("".join(traceback.format_exception(type(raised), raised, frames)).rstrip())
+        context._log("".join(traceback.format_exception(type(raised), raised, frames)).rstrip())
     failure = failure_of(error)
     failure.retryable &= not journal.is_recorded(error)
     return failure

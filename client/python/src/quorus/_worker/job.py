@@ -6,15 +6,23 @@ import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, Protocol, TypeAlias
+from typing import Any, Literal, NamedTuple, Protocol, TypeAlias
 
-from quorus._durable.entries import Entry, Suspension
-from quorus._errors import Cancelled, Released, TaskError
+from quorus._durable.entries import Entry, Options, Suspension
+from quorus._errors import Cancelled, Continued, Released, TaskError
 from quorus._proto import Message
 from quorus._secrets.mask import Mask
 from quorus._values import Payload
 
-Result: TypeAlias = Payload | TaskError | Cancelled | Released | Suspension
+
+@dataclass(frozen=True)
+class Blocked:
+    """The end of an attempt that needs other code."""
+
+    error: TaskError
+
+
+Result: TypeAlias = Payload | TaskError | Cancelled | Released | Suspension | Blocked | Continued
 """How a function ended. Exceptions are of exactly these classes, and their details are payloads."""
 
 
@@ -35,7 +43,13 @@ class Cancellation:
 
 
 class Job(NamedTuple):
-    """A task whose values have their secrets, and are decrypted. ``key`` is empty in a worker without keys."""
+    """A task whose values have their secrets, and are decrypted.
+
+    Attributes:
+        key: Empty in a worker without keys.
+        options: Those that are in force.
+        only_replays: True if the attempt executes no call, and ends at the first new one.
+    """
 
     task: Message
     input: Payload
@@ -44,6 +58,8 @@ class Job(NamedTuple):
     journal: Sequence[Entry] = ()
     undo: Sequence[Entry] = ()
     key: bytes = b""
+    options: Options = Options()
+    only_replays: bool = False
 
 
 class Reporter(Protocol):
@@ -60,6 +76,12 @@ class Reporter(Protocol):
 
     def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
         """Append to the journal, which has ``offset`` entries. The future ends like that of :meth:`store`."""
+
+    def poll(self, waits: Suspension) -> Future[None]:
+        """Ask the cluster to end those waits that are over. The future fails if the attempt has to suspend."""
+
+    def answer(self, offset: int) -> Future[Sequence[Entry]]:
+        """Return the future of the entries that polls add to a journal of this length. It may never end."""
 
     def is_overdue(self) -> bool:
         """True if the attempt was told to stop, and its grace is over."""
@@ -80,8 +102,15 @@ class Reporter(Protocol):
         """Add to the usage of the attempt."""
 
 
-def running_future() -> Future[None]:
+def running_future() -> Future[Any]:
     """Return a future that a coroutine which awaits it can't cancel."""
-    future: Future[None] = Future()
+    future: Future[Any] = Future()
     future.set_running_or_notify_cancel()
+    return future
+
+
+def failed_future(error: BaseException) -> Future[Any]:
+    """Return a future that has ended with an error."""
+    future = running_future()
+    future.set_exception(error)
     return future

@@ -23,7 +23,7 @@ from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from quorus._durable.entries import Entry
+from quorus._durable.entries import Entry, Suspension
 from quorus._errors import Cancelled, TaskError
 from quorus._proto import v1
 from quorus._secrets.mask import Mask
@@ -78,8 +78,8 @@ def run_in_child(attempt: Attempt, job: Job) -> Result:
 
 
 def _relay(attempt: Attempt, child: BaseProcess, pipe: Connection, orders: queue.SimpleQueue[object]) -> Result | None:
-    def answer(number: int, stored: Future[None]) -> None:
-        orders.put((number, stored.exception()))
+    def answer(number: int, ended: Future[Any]) -> None:
+        orders.put((number, ended.exception() or ended.result()))
 
     with contextlib.suppress(EOFError, OSError):
         # What the child has forked keeps the pipe open after its death.
@@ -89,6 +89,10 @@ def _relay(attempt: Attempt, child: BaseProcess, pipe: Connection, orders: queue
                     attempt.store(checkpoint).add_done_callback(functools.partial(answer, number))
                 case ("append", number, offset, entries):
                     attempt.append(offset, entries).add_done_callback(functools.partial(answer, number))
+                case ("poll", number, waits):
+                    attempt.poll(waits).add_done_callback(functools.partial(answer, number))
+                case ("answer", number, offset):
+                    attempt.answer(offset).add_done_callback(functools.partial(answer, number))
                 case ("log", text):
                     attempt.log(text)
                 case ("progress",):
@@ -140,7 +144,7 @@ class _Parent:
         self._stop = threading.Event()
         self._cancellation: Cancellation | None = None
         self._numbers = itertools.count()
-        self._pending: dict[int, Future[None]] = {}
+        self._pending: dict[int, Future[Any]] = {}
         # A request to stop may have come while the interpreter started.
         while pipe.poll():
             self._take(pipe.recv())
@@ -154,14 +158,14 @@ class _Parent:
             os.killpg(os.getpid(), signal.SIGKILL)
         os._exit(1)
 
-    def _take(self, order: Cancellation | tuple[int, BaseException | None]) -> None:
+    def _take(self, order: Cancellation | tuple[int, object]) -> None:
         if isinstance(order, Cancellation):
             self._cancellation = order
             self._stop.set()
-        elif order[1] is None:
-            self._pending.pop(order[0]).set_result(None)
-        else:
+        elif isinstance(order[1], BaseException):
             self._pending.pop(order[0]).set_exception(order[1])
+        else:
+            self._pending.pop(order[0]).set_result(order[1])
 
     def send(self, *report: object) -> None:
         with self._sending:
@@ -188,7 +192,13 @@ class _Parent:
     def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
         return self._ask("append", offset, entries)
 
-    def _ask(self, what: str, *arguments: object) -> Future[None]:
+    def poll(self, waits: Suspension) -> Future[None]:
+        return self._ask("poll", waits)
+
+    def answer(self, offset: int) -> Future[Sequence[Entry]]:
+        return self._ask("answer", offset)
+
+    def _ask(self, what: str, *arguments: object) -> Future[Any]:
         number = next(self._numbers)
         future = self._pending[number] = running_future()
         self.send(what, number, *arguments)

@@ -18,6 +18,7 @@ from typing_extensions import Self, Unpack
 
 from quorus._client.nodes import Cluster, Connection
 from quorus._durable import compat
+from quorus._durable.entries import Options
 from quorus._durable.undo import undo_handler
 from quorus._encryption import Encryption, cipher_of
 from quorus._errors import ConfigError, Unavailable
@@ -28,7 +29,7 @@ from quorus._version import __version__
 from quorus._worker import signals
 from quorus._worker.driver import Driver, Settings
 from quorus._worker.handler import Handler
-from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, undo_name
+from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, OnFailure, undo_name
 from quorus._workflow.fields import TaskFields
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -119,6 +120,9 @@ class Worker:
         undo: Sequence[Callable[..., object]] = (),
         children: Sequence[Child] = (),
         queue: str | None = None,
+        repairable: bool = False,
+        tidy_up: bool = False,
+        on_failure: OnFailure | None = None,
         **fields: Unpack[TaskFields],
     ) -> Callable[[F], F]: ...
     def task(
@@ -130,6 +134,9 @@ class Worker:
         undo: Sequence[Callable[..., object]] = (),
         children: Sequence[Child] = (),
         queue: str | None = None,
+        repairable: bool = False,
+        tidy_up: bool = False,
+        on_failure: OnFailure | None = None,
         **fields: Unpack[TaskFields],
     ) -> Any:
         """Return a decorator that registers a function, and leaves it as it is.
@@ -144,6 +151,11 @@ class Worker:
             undo: The functions that undo its steps. The worker then also takes the type ``TYPE.undo``.
             children: The workflows, tasks or names of workflows that it starts with ``ctx.child``.
             queue: The queue of the steps that name the function. Default: the first one of the worker.
+            repairable: A mistake of its code blocks the function until other code is deployed, and nothing is undone.
+                Each step has its own attempts, and a step that is in doubt is undone without a result.
+            tidy_up: After a cancellation, the function gets one more attempt, in which steps are still called.
+            on_failure: For a function that is started alone. With ``hold``, a failure undoes nothing, and the run
+                waits for a person.
             **fields: Defaults for these steps, such as ``retry`` and ``timeout``. They also apply if the function is
                 started alone.
         """
@@ -156,7 +168,8 @@ class Worker:
             name = type if isinstance(type, str) else getattr(function, "__name__", "")
             if not name:
                 raise ConfigError(f"{name_of(function)} needs a type: worker.task('TYPE')")
-            handlers = {name: Handler(function, process=process, undo=[undo_name(one) for one in undo])}
+            names, options = [undo_name(one) for one in undo], Options(repairable, tidy_up)
+            handlers = {name: Handler(function, process=process, undo=names, options=options)}
             if undo:
                 handlers[f"{name}.undo"] = undo_handler(undo, process=process)
             for taken in handlers.keys() & self._handlers.keys():
@@ -164,7 +177,8 @@ class Worker:
                 raise ConfigError(f"the type {taken!r} has a function already: {other}")
             if self._is_running():
                 raise RuntimeError("register all functions before the worker starts")
-            declaration = Declaration(name, queue or self._settings.queues[0], tuple(undo), tuple(children), fields)
+            first = queue or self._settings.queues[0]
+            declaration = Declaration(name, first, tuple(undo), tuple(children), fields, options, on_failure)
             self._handlers |= handlers
             # Methods can't have attributes. Steps name their types instead.
             with contextlib.suppress(AttributeError):

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
 
 from typing_extensions import Self, Unpack
 
+from quorus._durable.entries import Options
 from quorus._values import name_of
 from quorus._workflow.expressions import Expr, Renderer, expr
 from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, Metadata, StepFields, WorkflowFields
@@ -20,6 +21,7 @@ Task: TypeAlias = Callable[..., object] | str | Fields
 Needs: TypeAlias = "Sequence[Step | str | Fields]"
 Child: TypeAlias = "Workflow | Callable[..., object] | str"
 OnCrash: TypeAlias = Literal["retry", "fail"]
+OnFailure: TypeAlias = Literal["compensate", "hold"]
 S = TypeVar("S", bound="Step")
 
 TASK_ATTRIBUTE = "__quorus_task__"
@@ -41,6 +43,8 @@ class Declaration:
     undo: Sequence[Callable[..., object]]
     children: Sequence[Child]
     fields: Fields
+    options: Options = Options()  # noqa: RUF009
+    on_failure: OnFailure | None = None
 
 
 class Step:
@@ -345,7 +349,7 @@ class Workflow(_WithSteps):
         super().__init__(name, fields)
         self.finally_ = Scope()
         self.on_attention = Scope()
-        self._is_function = False
+        self._function: Callable[..., object] | None = None
 
     @classmethod
     def of(
@@ -354,6 +358,7 @@ class Workflow(_WithSteps):
         *,
         queue: str | None = None,
         on_crash: OnCrash | None = None,
+        on_failure: OnFailure | None = None,
         namespace: str | None = None,
         **fields: Unpack[StepFields],
     ) -> Self:
@@ -362,11 +367,18 @@ class Workflow(_WithSteps):
         Example:
             >>> client.start(Workflow.of(checkout, retry={"max_attempts": 10}), order)
         """
-        name = declaration_of(task).type
-        workflow = cls(name, namespace=namespace, labels={FUNCTION_LABEL: name})
+        declared = declaration_of(task)
+        workflow = cls(declared.type, namespace=namespace, labels={FUNCTION_LABEL: declared.type})
+        if on_failure := on_failure or declared.on_failure:
+            workflow._spec["on_failure"] = on_failure
         workflow.output = workflow.step("main", task, expr("input"), queue=queue, on_crash=on_crash, **fields).output
-        workflow._is_function = True
+        workflow._function = task
         return workflow
+
+    def _has_options(self) -> bool:
+        """True if this is the workflow of a function, but not as the function declares it."""
+        function = self._function
+        return function is not None and self.to_dict() != Workflow.of(function, namespace=self.namespace).to_dict()
 
     def _with_children(self, seen: set[str]) -> Iterator[Workflow]:
         """Yield the workflows that its functions start, at any depth, and then this one."""

@@ -1,0 +1,126 @@
+"""Feeds the journals of real runs to the code of a function, and executes nothing."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import time
+from collections.abc import Callable, Iterator
+
+from quorus._client import background
+from quorus._client.blocking import Client, RunHandle
+from quorus._durable import wire
+from quorus._durable.entries import FORMAT, NULL, Entry, Options
+from quorus._durable.history import Past, past_in_file, past_of
+from quorus._durable.marks import Mark
+from quorus._durable.memory import Memory, World, execute
+from quorus._encryption import Cipher, Encryption, cipher_of
+from quorus._errors import ConfigError
+from quorus._proto import v1
+from quorus._secrets.mask import Mask
+from quorus._values import Payload, encode, name_of
+from quorus._worker.handler import Handler
+from quorus._worker.job import Blocked, Job
+from quorus._workflow.builder import TASK_ATTRIBUTE, Declaration, child_name, undo_name
+
+_NO_INPUT = object()
+
+
+def replay(
+    task: Callable[..., object],
+    source: Client | RunHandle | str | os.PathLike[str],
+    *,
+    filter: str | None = None,
+    step: str = "main",
+    input: object = _NO_INPUT,
+    encryption: Encryption | None = None,
+) -> int:
+    """Check that a function fits the journals of real runs, and return how many there were.
+
+    No step is called, and no run changes. Each replay ends at the first call that has no entry.
+
+    Example:
+        >>> replay(checkout, client)  # all open runs of its workflow
+
+    Args:
+        task: A function, registered or not.
+        source: A client, a run, or a file that ``quorus runs journal RUN -o json`` has written.
+        filter: For a client: the runs, as in ``list_runs``. Default: the open runs of the function's workflow.
+        step: The step that names the function.
+        input: In place of the recorded input. That has markers where the step has secrets.
+        encryption: The keys for a file. A client has its own.
+
+    Raises:
+        AssertionError: A worker with this code would block or fail. The message has a line for each such run.
+    """
+    declared: Declaration | None = getattr(task, TASK_ATTRIBUTE, None)
+    count, misfits = 0, []
+    for past, cipher in _pasts(source, declared, filter, step, cipher_of(encryption)):
+        given = past.input if input is _NO_INPUT else encode(input)
+        count += 1
+        if blocked := _first_misfit(task, declared, past, given, cipher):
+            misfits.append(f"{past.run_id}: {blocked.error}")
+    if misfits:
+        raise AssertionError("\n".join([f"{name_of(task)} does not fit {len(misfits)} of {count} journals:", *misfits]))
+    return count
+
+
+def _pasts(
+    source: Client | RunHandle | str | os.PathLike[str],
+    declared: Declaration | None,
+    filter: str | None,
+    step: str,
+    cipher: Cipher | None,
+) -> Iterator[tuple[Past, Cipher | None]]:
+    if not isinstance(source, Client | RunHandle):
+        yield past_in_file(source), cipher
+        return
+    if isinstance(source, RunHandle):
+        session, runs = source._handle._session, [(source.id, source.uid)]
+    else:
+        if filter is None and declared is None:
+            raise ConfigError("the function is not registered, so its workflow is unknown; give a `filter`")
+        filter = f"workflow={declared.type} status=open" if filter is None and declared else filter
+        session, runs = source._client._session, [(run.id, run.uid) for run in source.list_runs(filter or "")]
+    for id, uid in runs:
+        if past := background.run(past_of(session, id, uid, step)):
+            yield past, cipher or session.cipher
+
+
+def _first_misfit(
+    function: Callable[..., object],
+    declared: Declaration | None,
+    past: Past,
+    given: Payload | None,
+    cipher: Cipher | None,
+) -> Blocked | None:
+    handler = Handler(function, undo=[undo_name(one) for one in declared.undo] if declared else ())
+    if given is None and handler.takes_input:
+        raise ConfigError(f"the input of {past.run_id} is not recorded there; pass it: replay(..., input=VALUE)")
+    given, checkpoint = given or NULL, past.checkpoint
+    if cipher:
+        given, checkpoint = cipher.decrypt(given), checkpoint and cipher.decrypt(checkpoint)
+    journal = [wire.entry_from(entry, cipher) for entry in past.journal]
+    options = declared.options if declared else Options()
+    options = options._replace(repairable=options.repairable or any(entry.repairable for entry in past.journal))
+    task = v1.Task(run_id=past.run_id, format=FORMAT, has_journal=True, has_compensation=True, **past.fields)
+    task.children.extend(map(child_name, declared.children if declared else ()))
+    key = cipher.fingerprint_key if cipher else b""
+    for waiting in _open_waits(past):
+        job = Job(task, given, checkpoint, Mask(), [*journal, *waiting], (), key, options, only_replays=True)
+        if isinstance(ended := execute(handler, job, Memory(World(time.time()))), Blocked):
+            return ended
+    return None
+
+
+def _open_waits(past: Past) -> Iterator[list[Entry]]:
+    """Yield the wait at which a function sleeps as a call that has begun, once for each signal that may end it."""
+    if past.waiting is None:
+        yield []
+        return
+    entry = wire.entry_from(past.waiting.journal, None)
+    mark = Mark.unpack(entry.fingerprint)
+    entry = dataclasses.replace(entry, kind="begin", fingerprint=mark._replace(is_wait=True).pack() if mark else b"")
+    is_child = not past.waiting.signal and not past.waiting.HasField("due_at")
+    for signal in past.waiting.signal.split(", "):
+        yield [dataclasses.replace(entry, signal=signal, child=entry.name if is_child else "")]
