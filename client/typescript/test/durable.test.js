@@ -24,9 +24,11 @@ const kid = task("kid", async (input, ctx) => {
   return ctx.traceparent;
 });
 const durable = task("durable", { retry, undo: [release], children: [kid] }, (input, ctx) => handler(input, ctx));
+/** The tenth month is long, so the run stays in its first round. */
+const dueMs = (months) => (months < 10 ? months * 50 : 3_600_000);
 const subscription = subscriptionTask(
   async () => {},
-  (start, months) => new Date(start.getTime() + months * 50),
+  (start, months) => new Date(start.getTime() + dueMs(months)),
 );
 
 before(async () => {
@@ -181,7 +183,7 @@ test("a node writes the same journal as play", async () => {
   // Each signal comes just before the end of the month in which the node has received it.
   const signals = journal.flatMap(({ signal: name, value }, index) => {
     const months = journal.slice(0, index).filter((entry) => entry.name === "bill").length;
-    return name ? [{ name, value, at: months * 50 - 1 }] : [];
+    return name ? [{ name, value, at: dueMs(months) - 1 }] : [];
   });
   const played = await play(subscription, input, { start: new Date(journal[0].value), signals });
   const brief = ({ kind, name, value, signal }) => [kind, name, value ?? null, signal];

@@ -88,6 +88,19 @@ export async function durable(ctx: Context, client: Client): Promise<[number, st
   return [await ctx.child(ship, { receipt: "r" }), seat, at, (await ctx.receive<string>(["a", "b"])).value];
 }
 
+export async function newer(ctx: Context, client: Client): Promise<[number, number, number | undefined, number]> {
+  const handle = ctx.startChild(ship, { receipt: "r" }, { undo: (length) => length.toFixed() });
+  handle.cancel();
+  const sure = await ctx.receive("amount", { schema: z.number() });
+  const maybe = await ctx.receive("amount", { schema: z.number(), timeout: "1h" });
+  // @ts-expect-error: there may be no signal
+  await ctx.reply(maybe, 1);
+  // @ts-expect-error: the input does not fit
+  await client.signalWithStart(ship, { receipt: 1 }, { runId: "a", name: "go" });
+  const run = await client.signalWithStart({ ...ship, timeout: "2s" }, { receipt: "r" }, { runId: "a", name: "go" });
+  return ctx.patched("a") ? [await handle, sure.value, maybe?.value, await run.result()] : ctx.continueWith(1);
+}
+
 class Account {
   cents = 0;
   close(): void {}

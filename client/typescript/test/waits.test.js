@@ -141,4 +141,9 @@ test("log lines count once", async () => {
     }
   });
   assert.deepEqual([logs, seen.filter((is) => !is).length], [["turn 1", "turn 2", "turn 3"], 3]);
+  const together = async (_, ctx) => {
+    await Promise.all([1, 2].map((branch) => ctx.wait(1).then(() => ctx.log("branch", branch))));
+    for (const turn of [1, 2]) await ctx.wait(0).then(() => ctx.log("turn", turn));
+  };
+  assert.deepEqual((await playing(together)).logs, ["branch 1", "branch 2", "turn 1", "turn 2"]);
 });

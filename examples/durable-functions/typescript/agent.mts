@@ -14,7 +14,7 @@ export type Tools = Record<string, (query: string) => Promise<string>>;
 const TURNS_MAX = 50;
 
 export function agentTask(model: Model, tools: Tools) {
-  return task("agent", async (goal: string, ctx) => {
+  return task("agent", { repairable: true }, async (goal: string, ctx) => {
     async function use({ tool, query }: { tool: string; query: string }): Promise<string> {
       try {
         return `${tool}: ${await ctx.step(tool, () => tools[tool]!(query))}`;

@@ -1,4 +1,4 @@
-// An order saga. If the run fails or is cancelled, each step that has an undo is undone, the last one first.
+// An order saga. If the run fails or is cancelled, each step that has begun is undone, the last one first.
 
 import { type Context, task, TaskError } from "quorus-sdk";
 
@@ -19,23 +19,21 @@ export interface Shop {
 }
 
 export function orderTask(shop: Shop) {
-  const release = (key: string) => shop.release(key);
-  const refund = (key: string) => shop.refund(key);
-  const recall = (key: string) => shop.recall(key);
+  // A step in doubt has no result, so each undo finds the effect by its key.
+  const release = (_: unknown, __: Order, ctx: Context) => shop.release(`${ctx.undoneKey}/reserve`);
+  const refund = (_: unknown, __: Order, ctx: Context) => shop.refund(`${ctx.undoneKey}/charge`);
+  const recall = (_: unknown, __: Order, ctx: Context) => shop.recall(`${ctx.undoneKey}/ship`);
 
-  return task("order", { undo: [release, refund, recall] }, async (order: Order, ctx: Context) => {
+  return task("order", { repairable: true, undo: [release, refund, recall] }, async (order: Order, ctx) => {
     const key = (step: string) => `${ctx.idempotencyKey}/${step}`;
-    await ctx.addUndo("reserve", release, key("reserve"));
-    const stock = await ctx.step("reserve", () => shop.reserve(order.item, key("reserve")));
-    await ctx.addUndo("charge", refund, key("charge"));
-    const receipt = await ctx.step("charge", () => shop.charge(order.cents, key("charge")));
+    const stock = await ctx.step({ name: "reserve", undo: release }, () => shop.reserve(order.item, key("reserve")));
+    const receipt = await ctx.step({ name: "charge", undo: refund }, () => shop.charge(order.cents, key("charge")));
     await ctx.publish("status", "paid");
 
     const packed = await ctx.receive("packed", "3d");
     if (!packed) throw new TaskError("NotPacked", "the warehouse has not answered", { retryable: false });
 
-    await ctx.addUndo("ship", recall, key("ship"));
-    const parcel = await ctx.step("ship", () => shop.ship(stock, key("ship")));
+    const parcel = await ctx.step({ name: "ship", undo: recall }, () => shop.ship(stock, key("ship")));
     await ctx.publish("status", "shipped");
     return { receipt, parcel };
   });

@@ -1,10 +1,13 @@
 // A subscription that bills monthly. The signal `price` changes the next bills, and `cancel` ends it.
+// Each year is a round, so the journal stays short.
 
 import { task } from "quorus-sdk";
 
 export interface Subscription {
   customer: string;
   cents: number;
+  /** What the earlier years have billed. */
+  earlier?: { start: string; months: number; total: number };
 }
 
 export type Bill = (customer: string, cents: number, key: string) => Promise<void>;
@@ -18,10 +21,11 @@ export function addMonths(start: Date, months: number): Date {
 }
 
 export function subscriptionTask(bill: Bill, dueDate = addMonths) {
-  return task("subscription", async ({ customer, cents }: Subscription, ctx) => {
-    const start = await ctx.now();
-    let total = 0;
-    for (let months = 1; ; months++) {
+  return task("subscription", { repairable: true }, async ({ customer, cents, earlier }: Subscription, ctx) => {
+    const start = earlier ? new Date(earlier.start) : await ctx.now();
+    let { months, total } = earlier ?? { months: 0, total: 0 };
+    do {
+      months++;
       await ctx.step("bill", bill, customer, cents, `${ctx.idempotencyKey}/${months}`);
       total += cents;
       await ctx.publish("billed", { months, total });
@@ -31,6 +35,7 @@ export function subscriptionTask(bill: Bill, dueDate = addMonths) {
         if (signal.name === "cancel") return { months, total };
         cents = signal.value;
       }
-    }
+    } while (months % 12 !== 0);
+    return ctx.continueWith({ customer, cents, earlier: { start, months, total } });
   });
 }

@@ -19,3 +19,13 @@ test("a year is billed, with a new price from July", async () => {
   const days = journal.filter(({ name }) => name === "bill").map(({ startedAt }) => startedAt.getUTCDate());
   assert.deepEqual(days, [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]);
 });
+
+test("each year begins a round", async () => {
+  const options = { start: new Date("2027-01-31"), signals: [{ name: "cancel", at: new Date("2029-02-10") }] };
+  const { output, round } = await play(
+    subscriptionTask(async () => {}),
+    { customer: "ada", cents: 1000 },
+    options,
+  );
+  assert.deepEqual([output, round], [{ months: 25, total: 25_000 }, 2]);
+});

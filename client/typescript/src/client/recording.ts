@@ -4,13 +4,15 @@ import type { Entry } from "../durable/entry.js";
 import { entryOf } from "../durable/messages.js";
 import type { Encryption } from "../encryption.js";
 import { ApiError, ConfigurationError } from "../errors.js";
-import type { Payload, Run } from "../gen/quorus/v1/common_pb.js";
+import type { Payload, Run, StepState } from "../gen/quorus/v1/common_pb.js";
 import { EventType, type HistoryEvent, RunService } from "../gen/quorus/v1/run_pb.js";
 import type { Encoded } from "../payload.js";
 import type { Assignment } from "../worker/protocol.js";
 import type { Session } from "./session.js";
 
 const PAGE_SIZE = 1000;
+const WITH_INPUT = new Set([EventType.STEP_QUEUED, EventType.STEP_LEASED]);
+const ENDS_OF_WAITS = new Set([EventType.ATTEMPT_ENDED, EventType.STEP_JOURNALED, EventType.STEP_REOPENED]);
 
 /** Its values are as they are stored. */
 export interface Recording extends Partial<Assignment> {
@@ -37,24 +39,31 @@ export async function readRecording(session: Session, run: Run, named: string | 
     } while (pageToken !== "");
   }
 
+  // The run may go on meanwhile, so later events are left out.
   const journal: Entry[] = [];
-  let first: bigint | undefined;
   for await (const { type, journal: entry, payload, failure, sequence } of history(step)) {
-    if (type !== EventType.STEP_JOURNALED || !entry) continue;
+    if (type !== EventType.STEP_JOURNALED || !entry || sequence > run.sequence) continue;
     const failed = failure && { type: failure.type, message: failure.message, details: await read(failure.details) };
     journal.push({ ...entryOf(entry), value: await read(payload), failure: failed });
-    first = sequence;
   }
-  // The run may go on meanwhile. The input is the last one before the first entry.
-  let [input, round]: [Payload | undefined, bigint] = [undefined, 0n];
-  for await (const { type, outcome, payload, sequence } of history()) {
-    if (first !== undefined && sequence >= first) break;
-    if (type === EventType.ATTEMPT_ENDED && outcome === "continued") [input, round] = [payload, round + 1n];
-    else if (type === EventType.STEP_QUEUED && payload) input = payload;
+  const round = state.journal?.round ?? 0n;
+  let input: Payload | undefined;
+  let waiting: Entry | undefined;
+  for await (const { type, outcome, payload, sequence, journal: entry, signal } of history()) {
+    if (sequence > run.sequence) break;
+    if (round > 0n ? outcome === "continued" : payload && WITH_INPUT.has(type)) input = payload;
+    if (type === EventType.ATTEMPT_ENDED && entry) waiting = { ...entryOf(entry), signal };
+    else if (ENDS_OF_WAITS.has(type)) waiting = undefined;
   }
   const values = { input: (await read(input)) ?? "null", checkpoint: await read(state.checkpoint) };
   const ids = { namespace, workflow, runId, runUid, step, round };
-  return { ...ids, ...values, journal: journal.toReversed(), encryption: session.encryption };
+  return { ...ids, ...values, journal: withOpenWait(journal.toReversed(), waiting), encryption: session.encryption };
+}
+
+/** The wait of a suspended function will get an entry, so new code must make that call, too. It counts like a BEGIN. */
+export function withOpenWait(journal: Entry[], waiting: Entry | undefined): Entry[] {
+  // Of several waits, nodes show only a name.
+  return waiting?.call && waiting.after <= journal.length ? [...journal, { ...waiting, kind: "begin" }] : journal;
 }
 
 function onlyFunction({ runId, steps }: Run): string {
@@ -64,7 +73,7 @@ function onlyFunction({ runId, steps }: Run): string {
   throw new ConfigurationError(`run \`${runId}\` does not have exactly one step with a journal: name it in \`step\``);
 }
 
-function stateOf(run: Run, step: string): { checkpoint?: Payload | undefined } {
+function stateOf(run: Run, step: string): Partial<StepState> {
   const state = run.steps.find((one) => one.step === step);
   // A step in an item is not listed.
   if (state || run.moreSteps || /[.[]/.test(step)) return state ?? {};

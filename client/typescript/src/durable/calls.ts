@@ -108,13 +108,18 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       if (hadSecret) attempt.log(`the result of the step \`${name}\` has a secret, which is masked`);
       return json;
     };
+    const { tidiesUp = false } = attempt.flags;
     const { undo, atMostOnce = false } = typeof given === "object" ? given : {};
     return {
       kind: "step",
       name,
       ...undoOf(name, undo),
       atMostOnce,
-      begins: atMostOnce || (undo !== undefined && attempt.isRepairable),
+      // Nodes learn of the option `tidyUp` from an entry.
+      begins:
+        atMostOnce ||
+        (undo !== undefined && attempt.isRepairable) ||
+        (tidiesUp && !attempt.journal.entries.at(-1)?.tidiesUp),
       // A hash of a short value would reveal it.
       args: attempt.hasHiddenValues ? "" : describeArguments(args),
       // The step may be executed later, but keeps the `AsyncLocalStorage` of its call.

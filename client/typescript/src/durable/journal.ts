@@ -101,6 +101,11 @@ export class Journal {
     return this.#got < this.#replayed || this.#stop === "recorded" || !this.#matcher.hasCaughtUp(this.#replayed);
   }
 
+  /** True while the function does what an earlier attempt has done. */
+  get isRepeating(): boolean {
+    return this.isReplaying && (this.#got < this.#log.newFrom || this.#log.newFrom === this.#replayed);
+  }
+
   /** True if the step was cancelled, and this attempt tidies up. */
   get isStopped(): boolean {
     return this.#stop !== undefined;

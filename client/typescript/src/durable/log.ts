@@ -14,6 +14,8 @@ export class Log {
   readonly patches = new Map<string, number>();
   /** How many ends come before the STOP. */
   readonly stopAfter: number | undefined;
+  /** With so many ends, the function does what no earlier attempt has done. */
+  readonly newFrom: number;
   acknowledged: number;
   acknowledgedEnds: number;
   isAppending = false;
@@ -36,6 +38,7 @@ export class Log {
       else if (endsCall(entry)) unended.delete(entry.begin);
     }
     this.calls = [...this.ends, ...unended.values()];
+    this.newFrom = this.ends.length - Math.max(lastWake(entries) - 1, 0);
     this.acknowledged = this.all.length;
     this.acknowledgedEnds = this.ends.length;
   }
@@ -55,7 +58,9 @@ export class Log {
   /** Adds the BEGIN of a call. */
   begin(open: Open): void {
     const { child, childInput: value } = open.request.wait ?? {};
-    const begin = this.add({ ...open.entry, kind: "begin", child, value });
+    // Only a repairable function undoes a step that is in doubt.
+    const undo = child || this.#recorder.flags?.repairable ? open.entry.undo : undefined;
+    const begin = this.add({ ...open.entry, kind: "begin", undo, child, value });
     open.entry = { ...open.entry, begin };
   }
 
@@ -92,4 +97,19 @@ export class Log {
     this.isAppending = false;
     this.#onAppended();
   }
+}
+
+/** How many of the last entries a node has appended at once. They have the same time, and a signal comes alone. */
+function lastWake(entries: readonly Entry[]): number {
+  const last = entries.at(-1);
+  const isOfWake = ({ kind, signal, endedMs }: Entry) => kind === "wait" && !signal && endedMs === last?.endedMs;
+  const ends = entries.filter(endsCall).length;
+  let [count, after] = [0, 0];
+  for (const entry of entries.toReversed()) {
+    after = Math.max(after, entry.after);
+    // A wait that was made after an end has not ended with it.
+    if (!isOfWake(entry) || after > ends - count - 1) break;
+    count++;
+  }
+  return count;
 }

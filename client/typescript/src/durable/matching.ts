@@ -224,7 +224,11 @@ function fits(call: Call, { entry, mark, isTaken }: Recorded): boolean {
 function isSameCall(call: Call, { kind, name, signal }: Entry): boolean {
   if (kind !== call.kind && (kind !== "begin" || call.kind === "publish")) return false;
   if (name === call.name) return true;
-  return call.signals !== undefined && name.startsWith("receive ") && (!signal || call.signals.includes(signal));
+  // The open wait of a replay has all signals that may end it.
+  const signals = signal ? (kind === "begin" ? signal.split(", ") : [signal]) : [];
+  return (
+    name.startsWith("receive ") && call.signals !== undefined && signals.every((one) => call.signals!.includes(one))
+  );
 }
 
 /** What finds a call without its place: its position in its turn, and the call that it follows at once. */

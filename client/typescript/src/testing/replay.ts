@@ -2,7 +2,7 @@
 
 import { readFile } from "node:fs/promises";
 import type { Client } from "../client/client.js";
-import type { Recording } from "../client/recording.js";
+import { type Recording, withOpenWait } from "../client/recording.js";
 import type { Entry } from "../durable/entry.js";
 import type { Encryption } from "../encryption.js";
 import { ConfigurationError, QuorusError } from "../errors.js";
@@ -19,8 +19,8 @@ export type ReplaySource<Input = unknown> =
   | { readonly client: Client; readonly runId: string; readonly step?: string }
   /** `filter` is that of `listRuns`. Default: the open runs of the function's own workflow. */
   | { readonly client: Client; readonly filter?: string; readonly step?: string }
-  /** The output of `quorus runs journal RUN -o json`. It lacks the input and the round. */
-  | { readonly file: string | URL; readonly input: Input; readonly round?: number; readonly encryption?: Encryption };
+  /** The output of `quorus runs journal RUN -o json`. `input` replaces the one that it has. */
+  | { readonly file: string | URL; readonly input?: Input; readonly encryption?: Encryption };
 
 /** A journal that the code does not fit, with the failure that a worker would report. */
 export interface Misfit {
@@ -64,8 +64,7 @@ export async function replay<Input>(task: Task<Input>, source: ReplaySource<NoIn
 
 async function* recordingsOf(type: string, source: ReplaySource): AsyncGenerator<Recording> {
   if ("file" in source) {
-    const { file, input, round = 0, encryption } = source;
-    yield { runId: String(file), input: encode(input), round: BigInt(round), journal: await read(file), encryption };
+    yield await read(source.file, source.input, source.encryption);
   } else if ("runId" in source) {
     yield await source.client.run(source.runId).recording(source.step);
   } else {
@@ -99,19 +98,34 @@ async function misfitOf(task: Task<never>, { encryption, ...recording }: Recordi
 /** An event as the command line prints it. Fields with default values are left out. */
 interface Printed {
   readonly payload?: unknown;
+  readonly signal?: string;
   readonly failure?: { readonly type?: string; readonly message?: string; readonly details?: unknown };
   readonly journal: Partial<Pick<Entry, "name" | "call" | "after" | "undo" | "signal" | "sender" | "begin" | "child">> &
     Pick<Entry, "kind" | "repairable"> &
     Partial<Record<"fingerprint" | "started_at" | "ended_at" | "signal_id" | "child_run_id", string>>;
 }
 
-async function read(file: string | URL): Promise<Entry[]> {
-  const { events } = (parseJson(await readFile(file, "utf8")) ?? {}) as { events?: Printed[] };
+async function read(file: string | URL, given: unknown, encryption: Encryption | undefined): Promise<Recording> {
+  const saved = parseJson(await readFile(file, "utf8")) ?? {};
+  const {
+    events,
+    input = null,
+    round = 0,
+    waiting,
+  } = saved as { events?: Printed[]; input?: unknown; round?: number; waiting?: Printed };
   if (!Array.isArray(events) || !events.every((event) => event?.journal?.kind)) {
     throw new ConfigurationError(`${file} has no journal: save one with \`quorus runs journal RUN -o json\``);
   }
+  const journal = withOpenWait(
+    events.map(entryOf),
+    waiting?.journal && { ...entryOf(waiting), signal: waiting.signal ?? "" },
+  );
+  return { runId: String(file), input: encode(given ?? input), round: BigInt(round), journal, encryption };
+}
+
+function entryOf({ payload, failure, journal }: Printed): Entry {
   const stored = (value: unknown) => (value === undefined ? undefined : encode(value));
-  return events.map(({ payload, failure, journal }) => ({
+  return {
     name: "",
     call: 0,
     after: 0,
@@ -123,5 +137,5 @@ async function read(file: string | URL): Promise<Entry[]> {
     childRunId: journal.child_run_id ?? "",
     value: stored(payload),
     failure: failure && { type: "", message: "", ...failure, details: stored(failure.details) },
-  }));
+  };
 }

@@ -34,7 +34,7 @@ export function contextOf(attempt: Attempt, defined: Task<never>): Context {
     round: Number(task.round),
     undoneKey: task.undoneKey,
     get replaying() {
-      return attempt.journal.isReplaying;
+      return attempt.journal.isRepeating;
     },
     get signal() {
       return attempt.signal;
