@@ -51,7 +51,7 @@ func (r *Run) recording(ctx context.Context, step string) (*journal.Recording, e
 			Namespace: run.Namespace, Workflow: run.Workflow, RunId: run.RunId, RunUid: run.RunUid, Step: step,
 			Attempt: state.Attempt + 1, Round: state.Journal.GetRound(),
 		}}
-		if err := errors.Join(pinned.readJournal(ctx, recording.Task, state), r.client.readDeclarations(ctx, run, recording)); err != nil {
+		if err := errors.Join(pinned.readJournal(ctx, recording, state), r.client.readDeclarations(ctx, run, recording)); err != nil {
 			return nil, err
 		}
 		// The input and the journal must be those of one round.
@@ -84,8 +84,9 @@ func (r *Run) stepState(ctx context.Context, step string) (*quorusv1.Run, *quoru
 	}
 }
 
-// readJournal puts the input, the checkpoint and the journal of the step into the task.
-func (r *Run) readJournal(ctx context.Context, task *quorusv1.Task, state *quorusv1.StepState) (err error) {
+// readJournal puts the input, the checkpoint, the journal and the open wait of the step into the recording.
+func (r *Run) readJournal(ctx context.Context, recording *journal.Recording, state *quorusv1.StepState) (err error) {
+	task := recording.Task
 	fetch := func(p *quorusv1.Payload) *quorusv1.Payload {
 		if err == nil {
 			p, err = r.client.fetch(ctx, p)
@@ -93,12 +94,16 @@ func (r *Run) readJournal(ctx context.Context, task *quorusv1.Task, state *quoru
 		return p
 	}
 	var input *quorusv1.Payload
+	var lastEnd *quorusv1.HistoryEvent
 	for token := ""; ; {
 		page, err := r.history(ctx, &quorusv1.GetRunHistoryRequest{PageToken: token, PageSize: 1000})
 		if err != nil {
 			return err
 		}
 		for _, event := range page.Events {
+			if event.Step == task.Step && event.Type == quorusv1.EventType_EVENT_TYPE_ATTEMPT_ENDED {
+				lastEnd = event
+			}
 			isQueued := event.Type == quorusv1.EventType_EVENT_TYPE_STEP_QUEUED && event.Payload != nil
 			if event.Step == task.Step && (isQueued || event.Outcome == "continued") {
 				input = event.Payload
@@ -116,6 +121,10 @@ func (r *Run) readJournal(ctx context.Context, task *quorusv1.Task, state *quoru
 			entry.Failure.Details = fetch(entry.Failure.Details)
 		}
 		task.Journal = append(task.Journal, entry)
+	}
+	isOver := state.EndedAt != nil || len(events) > 0 && events[len(events)-1].Sequence > lastEnd.GetSequence()
+	if lastEnd.GetOutcome() == "suspended" && !isOver {
+		recording.AddOpenWait(lastEnd.Journal, lastEnd.Signal)
 	}
 	return err
 }

@@ -124,7 +124,7 @@ func (a *attempt) prepare(ctx context.Context) (*quorusv1.Payload, error) {
 	if len(a.task.Secrets) > 0 {
 		values, err := a.secrets.Resolve(ctx, a.task.Secrets, a.task.SecretPlaces)
 		if err != nil {
-			return nil, &TaskError{Type: "QuorusSecretUnavailable", Err: err, NothingDone: true}
+			return nil, &TaskError{Type: "QuorusSecretUnavailable", Err: err, NothingDone: true, isMistake: true}
 		}
 		a.mask = secret.NewMask(slices.Collect(maps.Values(values)), nil)
 		if payload.IsJSON(input) {

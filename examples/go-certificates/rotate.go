@@ -34,7 +34,7 @@ type Saved struct {
 	Backup string
 }
 
-var rotate = quorus.NewTask("rotate-certificates", rotateAll, quorus.WithUndo(restore))
+var rotate = quorus.NewTask("rotate-certificates", rotateAll, quorus.Repairable(), quorus.WithUndo(restore))
 
 // rotateAll returns the serial number of the new certificate of each server.
 func rotateAll(ctx context.Context, in Rotation) (map[string]string, error) {
@@ -109,7 +109,11 @@ func save(ctx context.Context, server Server) (Saved, error) {
 }
 
 // restore may be called twice, too. So it keeps the backup.
-var restore = quorus.NewUndo("restore", func(_ context.Context, saved Saved, _ Rotation) error {
+var restore = quorus.NewUndo("restore", func(ctx context.Context, saved Saved, _ Rotation) error {
+	if quorus.Undoing(ctx).InDoubt {
+		// Without the result of `save`, the certificate was not changed.
+		return nil
+	}
 	old, err := os.ReadFile(saved.Backup)
 	if err != nil {
 		return err

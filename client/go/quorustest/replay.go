@@ -68,10 +68,11 @@ func ReplayFile[In, Out any](ctx context.Context, task *quorus.Task[In, Out], pa
 	if recorded.Input, err = payload.Encode(input); err != nil {
 		return fmt.Errorf("quorustest: the input: %w", err)
 	}
-	if recorded.Journal, err = readJournal(path); err != nil {
+	recording := &journal.Recording{Task: recorded}
+	if err := readJournal(path, recording); err != nil {
 		return fmt.Errorf("quorustest: %s must be the output of `quorus runs journal RUN -o json`: %w", path, err)
 	}
-	return replay(ctx, task, &journal.Recording{Task: recorded}, path)
+	return replay(ctx, task, recording, path)
 }
 
 func replay(ctx context.Context, task quorus.AnyTask, recording *journal.Recording, source string) error {
@@ -88,49 +89,65 @@ func replay(ctx context.Context, task quorus.AnyTask, recording *journal.Recordi
 	return &ReplayError{Source: source, Type: failure.Type, Message: failure.Message}
 }
 
-// readJournal reads the JSON of the command line, which has plain values for payloads, and short words for kinds.
-func readJournal(path string) (entries []*journal.Entry, err error) {
+// A savedEvent is the JSON of the command line, which has plain values for payloads, and short words for kinds.
+type savedEvent struct {
+	Journal map[string]any
+	Signal  string
+	Payload json.RawMessage
+	Failure *struct {
+		Type, Message string
+		Details       json.RawMessage
+		NonRetryable  bool `json:"non_retryable"`
+	}
+}
+
+func readJournal(path string, recording *journal.Recording) error {
 	var file struct {
-		Events []struct {
-			Journal map[string]any
-			Payload json.RawMessage
-			Failure *struct {
-				Type, Message string
-				Details       json.RawMessage
-				NonRetryable  bool `json:"non_retryable"`
-			}
-		}
+		Events  []savedEvent
+		Round   uint64
+		Waiting *savedEvent
 	}
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = json.Unmarshal(text, &file)
 	}
-	if err == nil && file.Events == nil {
-		err = errors.New("it has no `events`")
-	}
-	if err != nil {
-		return nil, err
+	if err != nil || file.Events == nil {
+		return cmp.Or(err, errors.New("it has no `events`"))
 	}
 	for i, event := range file.Events {
-		kind, _ := event.Journal["kind"].(string)
-		if kind == "" {
-			return nil, fmt.Errorf("event %d is no entry of a journal", i+1)
+		entry, err := event.entry()
+		if err != nil || entry.Kind == 0 {
+			return fmt.Errorf("event %d: %w", i+1, cmp.Or(err, errors.New("it is no entry of a journal")))
 		}
-		event.Journal["kind"] = "JOURNAL_KIND_" + strings.ToUpper(kind)
-		entry := &journal.Entry{}
-		if text, err = json.Marshal(event.Journal); err == nil {
-			err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, entry)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("event %d: %w", i+1, err)
-		}
-		if entry.Value = payloadOf(event.Payload); event.Failure != nil {
-			f := event.Failure
-			entry.Failure = &quorusv1.Failure{Type: f.Type, Message: f.Message, Details: payloadOf(f.Details), NonRetryable: f.NonRetryable}
-		}
-		entries = append(entries, entry)
+		recording.Task.Journal = append(recording.Task.Journal, entry)
 	}
-	return entries, nil
+	if recording.Task.Round = file.Round; file.Waiting != nil {
+		wait, err := file.Waiting.entry()
+		if err != nil {
+			return fmt.Errorf("the open wait: %w", err)
+		}
+		recording.AddOpenWait(wait, file.Waiting.Signal)
+	}
+	return nil
+}
+
+func (e savedEvent) entry() (*journal.Entry, error) {
+	entry := &journal.Entry{}
+	if e.Journal == nil {
+		return entry, nil
+	}
+	if kind, ok := e.Journal["kind"].(string); ok {
+		e.Journal["kind"] = "JOURNAL_KIND_" + strings.ToUpper(kind)
+	}
+	text, err := json.Marshal(e.Journal)
+	if err == nil {
+		err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, entry)
+	}
+	if entry.Value = payloadOf(e.Payload); e.Failure != nil {
+		f := e.Failure
+		entry.Failure = &quorusv1.Failure{Type: f.Type, Message: f.Message, Details: payloadOf(f.Details), NonRetryable: f.NonRetryable}
+	}
+	return entry, err
 }
 
 func payloadOf(text json.RawMessage) *quorusv1.Payload {

@@ -40,6 +40,9 @@ func TestOnANode(t *testing.T) {
 		"many branches keep their results and their winner":     keepsBranches,
 		"a result that is too large fails the task for good":    refusesLargeResults,
 		"a running step is recorded and undone after a cancel":  undoesRunningSteps,
+		"no start changes the runs of other callers":            keepsVersions,
+		"a replay finds code that does not fit":                 replaysJournals,
+		"callers get their replies, which are encrypted":        answersCallers,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

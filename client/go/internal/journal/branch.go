@@ -68,7 +68,7 @@ func checkOnce(name string, count int) *Mistake {
 }
 
 // planted turns on mistakes that the tests must find.
-var planted struct{ sharedBranches, forgottenFailures bool }
+var planted struct{ sharedBranches, forgottenFailures, carelessPatches, forgottenBegins bool }
 
 // Go starts a branch. If that is refused, the branch has ended with the error.
 func (j *Journal) Go(ctx context.Context, name string, function func(context.Context) (any, error)) *Branch {
@@ -135,6 +135,7 @@ func (j *Journal) start(ctx context.Context, branch *Branch, function func(conte
 func (j *Journal) end(branch *Branch, value any, err error) {
 	j.live--
 	j.busy--
+	j.isSettled = false
 	j.settle(branch, value, err)
 	if j.isOver {
 		if j.live == 0 {

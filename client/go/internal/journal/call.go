@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"runtime"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -130,8 +131,13 @@ func (j *Journal) Call(ctx context.Context, request Request) (Result, error) {
 		return j.failed(c, context.Canceled)
 	case request.Wait != nil:
 		return j.await(c)
-	case request.Begins && c.entry.Begin == 0:
-		if j.addBegin(c); !j.acknowledged(c) || j.refusal() != nil {
+	// The node must know that the function tidies up, also while its first step runs.
+	case c.entry.Begin == 0 && (request.Begins || request.Once && j.config.TidiesUp && !j.isTidyingKnown()):
+		begin := j.addBegin(c)
+		if !request.Begins {
+			begin.Undo = ""
+		}
+		if !j.acknowledged(c) || j.refusal() != nil {
 			j.running--
 			return Result{}, j.reject(c, nil)
 		}
@@ -148,6 +154,7 @@ func (j *Journal) Call(ctx context.Context, request Request) (Result, error) {
 // enter finds the branch of the calling goroutine. It returns an error if that may make no call.
 func (j *Journal) enter(ctx context.Context, name string) (*call, error) {
 	j.awaitPolls()
+	j.isSettled = false
 	c := &call{ctx: ctx, goroutine: currentGoroutine(), woken: make(chan bool, 1)}
 	// The goroutine comes first, because a closure may use the context of an outer branch by mistake.
 	if c.branch, c.own = j.branches[c.goroutine]; !c.own {
@@ -234,7 +241,7 @@ func (j *Journal) begin(ctx context.Context, request Request, future *Branch) (*
 	if mistake != nil {
 		return nil, Result{}, j.reject(c, mistake)
 	}
-	if isRecorded && rec.Kind == kindBegin {
+	if isRecorded && rec.Kind == kindBegin && !planted.forgottenBegins {
 		j.resume(c, rec)
 	}
 	switch {
@@ -318,7 +325,7 @@ func (j *Journal) acknowledged(c *call) bool {
 }
 
 // addBegin records that a call begins. For a child run, that is its start.
-func (j *Journal) addBegin(c *call) {
+func (j *Journal) addBegin(c *call) *Entry {
 	e := c.entry
 	j.add(&Entry{
 		Kind: kindBegin, Name: e.Name, Call: e.Call, After: e.After, Fingerprint: e.Fingerprint, Undo: e.Undo,
@@ -327,6 +334,16 @@ func (j *Journal) addBegin(c *call) {
 	if e.Begin = uint32(len(j.entries)); c.wait.GetChild() != "" {
 		j.children[e.Begin] = c
 	}
+	return j.entries[e.Begin-1]
+}
+
+func (j *Journal) isTidyingKnown() bool {
+	for _, entry := range slices.Backward(j.entries) {
+		if entry.TidiesUp {
+			return true
+		}
+	}
+	return false
 }
 
 // resume continues a call whose BEGIN an earlier attempt has written.
@@ -416,6 +433,7 @@ func (j *Journal) wake(c *call, ok bool) {
 		return
 	}
 	delete(j.parked, c)
+	j.isSettled = false
 	if c.own {
 		c.branch.parked = false
 		j.busy++

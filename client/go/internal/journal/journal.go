@@ -168,6 +168,8 @@ type Journal struct {
 	patches map[string]bool
 	// polling is set while the node may append to the journal, and is closed after that.
 	polling chan struct{}
+	// isSettled is true if the function has done nothing since the journal was about to suspend it.
+	isSettled bool
 	// tidying is true when the function has got a STOP.
 	tidying bool
 
@@ -361,11 +363,14 @@ func (j *Journal) awaitRecordedCalls() {
 		j.after(j.config.Settle, func() { j.replay.isOpen = true })
 	case j.asking != nil:
 		j.after(branchPatience, func() { j.wake(j.asking, true) })
-	case !j.returned && len(j.held) == 0 && j.replay.waiting == 0 && !j.awaitsChild():
+	case !j.returned && len(j.held)+len(j.waits)+j.replay.waiting == 0 && !j.awaitsChild():
 		// The function waits for something else, and that may take any time.
 	case !j.replay.hasLoose && !j.replay.unordered:
 		// Branches are right in any order, and a semaphore of the function may demand another one.
 		j.after(branchPatience, func() { j.replay.unordered = true })
+	case j.config.OnlyReplay && len(j.held) > 0 && j.mayOvertake():
+		// A replay executes no call. After a refusal, its goroutine releases what the late branch waits for.
+		j.after(branchPatience, func() { j.refuseParked(false) })
 	default:
 		j.after(j.config.Patience, j.losePatience)
 	}
@@ -487,18 +492,12 @@ func (j *Journal) add(entry *Entry) {
 }
 
 func (j *Journal) releaseHeld() {
-	if len(j.held) == 0 || j.returned || j.acked < j.barrier || !j.replay.done() && !j.mayOvertake() {
-		return
-	}
-	if j.config.OnlyReplay && j.replay.done() {
+	if len(j.held) == 0 || j.returned || j.config.OnlyReplay || j.acked < j.barrier || !j.replay.done() && !j.mayOvertake() {
 		return
 	}
 	for _, c := range j.held {
-		// A replay refuses a call that overtakes, so that its goroutine releases what the late branch waits for.
-		if !j.config.OnlyReplay {
-			j.running++
-		}
-		j.wake(c, !j.config.OnlyReplay)
+		j.running++
+		j.wake(c, true)
 	}
 	j.held = nil
 }

@@ -313,3 +313,32 @@ func TestOlderCluster(t *testing.T) {
 		k.expect(k.attempt(function), "ok", "wait")
 	})
 }
+
+func TestBegins(t *testing.T) {
+	several := func(c *Config) { c.SeveralWaits = true }
+	scenario(t, "a retry starts an open child again, before the recorded calls", func(k *task) {
+		k.change = several
+		function := func(ctx context.Context) error {
+			_, _, _ = k.StartChild(ctx, Request{Kind: waitKind, Name: "child", Wait: &quorusv1.TaskSuspended{Child: "c"}})
+			return k.steps("a")(ctx)
+		}
+		k.expect(k.attempt(function), "ok", "child", "a")
+		k.journal = append(k.journal, &Entry{Kind: kindRetry, Name: "retry"})
+		k.expect(k.attempt(function), "ok", "child", "a", "retry", "child")
+		k.expect(k.attempt(function), "ok", "child", "a", "retry", "child")
+		k.expect(k.attempt(k.steps("a")), "StepOrderChanged", "child", "a", "retry", "child")
+	})
+	scenario(t, "code that does not fit cancels no child", func(k *task) {
+		k.change = several
+		function := func(cancels bool, name string) func(context.Context) error {
+			return func(ctx context.Context) error {
+				if child, _, _ := k.StartChild(ctx, Request{Kind: waitKind, Name: "child", Wait: &quorusv1.TaskSuspended{Child: "c"}}); cancels {
+					_ = k.Cancel(ctx, child)
+				}
+				return k.steps(name)(ctx)
+			}
+		}
+		k.attempt(function(false, "a"))
+		k.expect(k.attempt(function(true, "b")), "StepOrderChanged", "child", "a")
+	})
+}

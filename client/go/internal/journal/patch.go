@@ -34,6 +34,9 @@ func (j *Journal) decidePatch(c *call, name string) bool {
 	if index, recorded := j.replay.patches[name]; recorded {
 		return !slices.ContainsFunc(expected, func(rec *record) bool { return rec.call == nil && rec.index < index })
 	}
+	if len(expected) > 0 && planted.carelessPatches {
+		return true
+	}
 	if len(expected) > 0 || int(j.root.position) < len(j.config.Older) {
 		return false
 	}

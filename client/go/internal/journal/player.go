@@ -44,6 +44,14 @@ type Recording struct {
 	Declared bool
 }
 
+// AddOpenWait takes the fields of the event with the suspension. The code must get to that wait, which has no entry yet.
+func (r *Recording) AddOpenWait(wait *Entry, signals string) {
+	if wait.GetCall() != 0 && wait.Begin == 0 {
+		begin := &Entry{Kind: kindBegin, Name: wait.Name, Call: wait.Call, After: wait.After, Fingerprint: wait.Fingerprint, Signal: signals}
+		r.Task.Journal = append(r.Task.Journal, begin)
+	}
+}
+
 // RecordingOf takes a *quorus.Run. It returns nil if the step has not begun. Package quorus sets it.
 var RecordingOf func(ctx context.Context, run any, step string) (*Recording, error)
 

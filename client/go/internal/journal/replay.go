@@ -247,7 +247,9 @@ func (rec *record) isReceiveOf(c *call) bool {
 	case len(c.wait.GetSignals()) == 0 || !strings.HasPrefix(rec.Name, "receive ") || rec.Undo != "":
 		return false
 	case len(rec.ends) == 0:
-		return true
+		// Only the entry of [Recording.AddOpenWait] has names. Each of them may wake the function.
+		isDropped := func(name string) bool { return name != "" && !slices.Contains(c.wait.Signals, name) }
+		return !slices.ContainsFunc(strings.Split(rec.Signal, ", "), isDropped)
 	}
 	e := rec.ends[0]
 	if e.Kind != kindWait {

@@ -118,10 +118,10 @@ func (j *Journal) isQuiet() bool {
 
 func (j *Journal) suspendWhenQuiet() {
 	switch {
-	case !j.isQuiet():
+	case !j.isSettled && !j.isQuiet():
 		j.after(j.config.Patience, j.suspend)
 	// A call that comes too late for a wait of a few milliseconds loses nothing.
-	case j.config.CountGoroutines && j.goroutines.allKnown() || j.pollsBriefly():
+	case j.isSettled || j.config.CountGoroutines && j.goroutines.allKnown() || j.pollsBriefly():
 		if j.suspend(); !j.isOver && (j.mistake != nil || j.acked < len(j.entries)) {
 			j.advance()
 		}
@@ -169,6 +169,7 @@ func (j *Journal) suspend() {
 	}
 	switch {
 	case j.acked < len(j.entries):
+		j.isSettled = true
 	case polls:
 		j.beginPolls()
 	default:
