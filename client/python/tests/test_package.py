@@ -67,11 +67,15 @@ def test_the_samples_of_the_manual_run(python, samples, quorus_cluster, client):
         followed = run(python, "follow.py", cwd=samples, **variables)
         assert "step_leased pay" in followed
         assert "CardDeclined" in followed
+        deliver = runpy.run_path(str(samples / "payments.py"))["deliver"]
         tasks = quorus.Workflow("samples", defaults={"task": {"queue": "payments"}})
         tasks.output = tasks.step("lines", "import", ["a", "b"]).output
         client.apply(tasks)
         assert client.start(tasks).result(timeout=PATIENCE) == 2
         assert run(python, "buy.py", cwd=samples, **variables).startswith("reserved\nstock for bo: shipped ")
+        assert run(python, "deposit.py", cwd=samples, **variables) == "750\n"
+        assert run(python, "before_deploy.py", cwd=samples, **variables) == "0 open runs fit\n"
+        assert client.start(deliver, {"number": "7", "cents": 1}).result(timeout=PATIENCE) == "shipped 7"
         worker.terminate()
         assert worker.wait(PATIENCE) == 0
 

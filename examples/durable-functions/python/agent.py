@@ -37,7 +37,7 @@ async def search(query: str) -> str:
     return f"found 3 {query}"
 
 
-@worker.task(retry={"max_attempts": 10})
+@worker.task(repairable=True, retry={"max_attempts": 10})
 async def agent(goal: str, ctx: quorus.AsyncContext) -> str:
     """Work towards a goal. Each call of the model or of a tool is a step, so a later attempt does not repeat it."""
     conversation = [f"goal: {goal}"]

@@ -68,7 +68,7 @@ def recall(parcel: str) -> None:
         ledger.append(f"recalled {parcel}")
 
 
-@worker.task("order", undo=[release, refund, recall])
+@worker.task("order", undo=[release, refund, recall], repairable=True)
 def place_order(order: Order, ctx: quorus.Context) -> str:
     """Reserve and charge, give the customer an hour to cancel, and ship."""
     ctx.add_undo("reserve", release, f"reservation-{order.id}")

@@ -1,7 +1,7 @@
 """A subscription that bills each month. The signal `price` changes later bills, and `cancel` ends it."""
 
 import calendar
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 import quorus
@@ -11,11 +11,13 @@ worker = quorus.Worker()
 
 @dataclass
 class Plan:
-    """Who pays how much, and for how long at most."""
+    """Who pays how much, and for how long at most. Each year is a round, which passes on what it has billed."""
 
     customer: str
     cents: int
     months: int = 120
+    began: datetime | None = None
+    billed: tuple[int, ...] = ()
 
 
 def add_months(time: datetime, months: int) -> datetime:
@@ -29,17 +31,19 @@ def bill(customer: str, cents: int, key: str) -> int:
     return cents
 
 
-@worker.task
+@worker.task(repairable=True)
 def subscription(plan: Plan, ctx: quorus.Context) -> list[int]:
     """Return the amounts that were billed."""
-    began, cents, billed = ctx.now(), plan.cents, []
-    for month in range(1, plan.months + 1):
+    began, cents, billed = plan.began or ctx.now(), plan.cents, list(plan.billed)
+    for month in range(len(billed) + 1, plan.months + 1):
         billed.append(ctx.step("bill", bill, plan.customer, cents, key=f"{ctx.idempotency_key}/{month}"))
         ctx.publish("billed", {"months": month, "cents": sum(billed)})
         while signal := ctx.receive(["price", "cancel"], add_months(began, month)):
             if signal.name == "cancel":
                 return billed
             cents = signal.value
+        if month % 12 == 0 and month < plan.months:
+            ctx.continue_with(replace(plan, cents=cents, began=began, billed=tuple(billed)))
     return billed
 
 

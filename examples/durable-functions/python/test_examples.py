@@ -50,6 +50,11 @@ def test_a_year_of_bills_with_a_new_price_and_a_cancellation() -> None:
     assert played.published["billed"][-1] == {"months": 12, "cents": 12_000}
 
 
+def test_each_year_is_a_round_that_keeps_the_price() -> None:
+    played = play(subscription, Plan("ann", 900, months=25), signals=[Send("price", 1100)])
+    assert (played.result(), played.round) == ([900] + [1100] * 24, 2)
+
+
 def test_the_agent_books_when_a_person_agrees() -> None:
     played = play(agent, "a week in Oslo", signals=[Send("reply", "yes", at=timedelta(days=2))])
     assert played.result() == "booked"

@@ -306,7 +306,8 @@ class Journal:
 
     def _outcome(self, call: Call) -> Entry | None:
         """Return the entry of a call or raise its error. ``None`` if it has neither yet."""
-        if self.mistake:
+        # After the end, nobody takes the error of another task, and asyncio would log it for each.
+        if self.mistake and not self._is_over:
             raise self.mistake
         if call.entry and not self._is_over:
             return self._entry(call, call.entry)
