@@ -2185,8 +2185,10 @@ type PossibleRepairs struct {
 	Skip bool `protobuf:"varint,4,opt,name=skip,proto3" json:"skip,omitempty"`
 	// SkipStep for the compensation of that step.
 	SkipCompensation bool `protobuf:"varint,5,opt,name=skip_compensation,json=skipCompensation,proto3" json:"skip_compensation,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// RetryRun with `keep_journal`. False if no durable function would go on.
+	KeepJournal   bool `protobuf:"varint,6,opt,name=keep_journal,json=keepJournal,proto3" json:"keep_journal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PossibleRepairs) Reset() {
@@ -2250,6 +2252,13 @@ func (x *PossibleRepairs) GetSkip() bool {
 func (x *PossibleRepairs) GetSkipCompensation() bool {
 	if x != nil {
 		return x.SkipCompensation
+	}
+	return false
+}
+
+func (x *PossibleRepairs) GetKeepJournal() bool {
+	if x != nil {
+		return x.KeepJournal
 	}
 	return false
 }
@@ -2619,7 +2628,7 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1b\n" +
 	"\titem_name\x18\x03 \x01(\tR\bitemName\x12\x1c\n" +
 	"\tstatement\x18\x04 \x01(\tR\tstatement\x12\x18\n" +
-	"\acommand\x18\x05 \x01(\tR\acommand\"\xa2\x01\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand\"\xc5\x01\n" +
 	"\x0fPossibleRepairs\x12\x14\n" +
 	"\x05retry\x18\x01 \x01(\bR\x05retry\x12\x1e\n" +
 	"\n" +
@@ -2627,7 +2636,8 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"compensate\x12\x18\n" +
 	"\arestart\x18\x03 \x01(\bR\arestart\x12\x12\n" +
 	"\x04skip\x18\x04 \x01(\bR\x04skip\x12+\n" +
-	"\x11skip_compensation\x18\x05 \x01(\bR\x10skipCompensation\"\x86\x01\n" +
+	"\x11skip_compensation\x18\x05 \x01(\bR\x10skipCompensation\x12!\n" +
+	"\fkeep_journal\x18\x06 \x01(\bR\vkeepJournal\"\x86\x01\n" +
 	"\tLastLines\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +

@@ -294,6 +294,10 @@ const (
 	EventType_EVENT_TYPE_STEP_JOURNALED EventType = 53
 	// Search values of the run have changed. `payload` has the new ones, and `reason` says why a value is missing.
 	EventType_EVENT_TYPE_SEARCH_VALUES_SET EventType = 54
+	// A function has ended, and its step ends when its child runs have. Since format 6.
+	EventType_EVENT_TYPE_STEP_CLOSING EventType = 55
+	// The run no longer recognises `total` signals of a function's earlier rounds if they are sent again. Since format 6.
+	EventType_EVENT_TYPE_SIGNALS_FORGOTTEN EventType = 56
 )
 
 // Enum value maps for EventType.
@@ -346,6 +350,8 @@ var (
 		52: "EVENT_TYPE_POLICY_VIOLATED",
 		53: "EVENT_TYPE_STEP_JOURNALED",
 		54: "EVENT_TYPE_SEARCH_VALUES_SET",
+		55: "EVENT_TYPE_STEP_CLOSING",
+		56: "EVENT_TYPE_SIGNALS_FORGOTTEN",
 	}
 	EventType_value = map[string]int32{
 		"EVENT_TYPE_UNSPECIFIED":                  0,
@@ -395,6 +401,8 @@ var (
 		"EVENT_TYPE_POLICY_VIOLATED":              52,
 		"EVENT_TYPE_STEP_JOURNALED":               53,
 		"EVENT_TYPE_SEARCH_VALUES_SET":            54,
+		"EVENT_TYPE_STEP_CLOSING":                 55,
+		"EVENT_TYPE_SIGNALS_FORGOTTEN":            56,
 	}
 )
 
@@ -2050,7 +2058,9 @@ type HistoryEvent struct {
 	// The queue of a task, or that of each pool. Only in its first event, and only if it computes a queue or a selector.
 	Queues []string `protobuf:"bytes,52,rep,name=queues,proto3" json:"queues,omitempty"`
 	// Its selectors, in the same events.
-	Selectors     map[string]string `protobuf:"bytes,53,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Selectors map[string]string `protobuf:"bytes,53,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Of a retry: functions go on from their journals.
+	KeepJournal   bool `protobuf:"varint,54,opt,name=keep_journal,json=keepJournal,proto3" json:"keep_journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2363,6 +2373,13 @@ func (x *HistoryEvent) GetSelectors() map[string]string {
 		return x.Selectors
 	}
 	return nil
+}
+
+func (x *HistoryEvent) GetKeepJournal() bool {
+	if x != nil {
+		return x.KeepJournal
+	}
+	return false
 }
 
 // PolicyViolation says that a start or a step did not meet the requirement of a policy.
@@ -2869,7 +2886,7 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\"g\n" +
 	"\x11ListItemsResponse\x12*\n" +
 	"\x05items\x18\x01 \x03(\v2\x14.quorus.v1.StepStateR\x05items\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa1\f\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc4\f\n" +
 	"\fHistoryEvent\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12(\n" +
@@ -2919,7 +2936,8 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\tviolation\x182 \x01(\v2\x1a.quorus.v1.PolicyViolationR\tviolation\x121\n" +
 	"\ajournal\x183 \x01(\v2\x17.quorus.v1.JournalEntryR\ajournal\x12\x16\n" +
 	"\x06queues\x184 \x03(\tR\x06queues\x12D\n" +
-	"\tselectors\x185 \x03(\v2&.quorus.v1.HistoryEvent.SelectorsEntryR\tselectors\x1a8\n" +
+	"\tselectors\x185 \x03(\v2&.quorus.v1.HistoryEvent.SelectorsEntryR\tselectors\x12!\n" +
+	"\fkeep_journal\x186 \x01(\bR\vkeepJournal\x1a8\n" +
 	"\n" +
 	"UsageEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -2966,7 +2984,7 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x15\n" +
-	"\x11CONSISTENCY_STALE\x10\x02*\xb4\v\n" +
+	"\x11CONSISTENCY_STALE\x10\x02*\xf3\v\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_RUN_STARTED\x10\x01\x12\x1a\n" +
@@ -3015,7 +3033,9 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\x13EVENT_TYPE_RUN_LATE\x103\x12\x1e\n" +
 	"\x1aEVENT_TYPE_POLICY_VIOLATED\x104\x12\x1d\n" +
 	"\x19EVENT_TYPE_STEP_JOURNALED\x105\x12 \n" +
-	"\x1cEVENT_TYPE_SEARCH_VALUES_SET\x1062\xaf\x06\n" +
+	"\x1cEVENT_TYPE_SEARCH_VALUES_SET\x106\x12\x1b\n" +
+	"\x17EVENT_TYPE_STEP_CLOSING\x107\x12 \n" +
+	"\x1cEVENT_TYPE_SIGNALS_FORGOTTEN\x1082\xaf\x06\n" +
 	"\n" +
 	"RunService\x12C\n" +
 	"\bStartRun\x12\x1a.quorus.v1.StartRunRequest\x1a\x1b.quorus.v1.StartRunResponse\x12L\n" +
