@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 from harness import COMMANDS, PROGRAMS, Cluster, Library, Process, environment, until
@@ -63,7 +64,9 @@ def times_of_loop(library: Library, steps: int) -> list[float]:
             time.sleep(1)
         if run["status"] != "succeeded":
             sys.exit(f"the function of {library.name} has not succeeded: {run.get('failure')}")
-        return cluster.journal_times("loop", "main", "work")
+        events = cluster.pages("RunService/GetRunHistory", "events", run_id="loop", journal_of="main")
+        times = [event["time"] for event in events if event["journal"]["kind"] == "step"]
+    return sorted(datetime.fromisoformat(text).timestamp() for text in times)
 
 
 def report_waits(libraries: list[Library], options: argparse.Namespace) -> None:

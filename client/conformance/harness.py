@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -150,12 +149,6 @@ class Cluster:
         while "next_page_token" in page:
             page = self.call(method, page_size=1000, page_token=page["next_page_token"], **request)
             yield from page.get(field, [])
-
-    def journal_times(self, run_id: str, step: str, name: str) -> list[float]:
-        """When the calls with this name were recorded, in seconds, oldest first."""
-        events = self.pages("RunService/GetRunHistory", "events", run_id=run_id, journal_of=step)
-        times = (event["time"] for event in events if event["journal"].get("name") == name)
-        return sorted(datetime.fromisoformat(text).timestamp() for text in times)
 
     def _connection(self) -> http.client.HTTPConnection:
         with contextlib.suppress(IndexError):

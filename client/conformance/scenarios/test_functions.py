@@ -40,12 +40,12 @@ def test_no_caller_changes_the_runs_of_others(suite, library):
         return lambda: call("RunService/GetRun", run_id=run_id)["run"]
 
     def latest():
-        return suite.cluster.read("workflows", "get", "durable")
+        return call("WorkflowService/GetWorkflow", name="durable")["workflow"]["workflow"]
 
     first = started()
     deployed = latest()
-    deployed["spec"]["description"] = suite.name("deploy")
-    suite.cluster.quorus("apply", "-f", "-", stdin=json.dumps(deployed))
+    deployed["spec"]["timeout"] = f"{next(suite.numbers) + 3600}s"
+    deployed = call("WorkflowService/ApplyWorkflow", workflow=deployed)["workflow"]["workflow"]
     hasty, older = started("100"), started()
     until("the run with the timeout has failed", lambda: hasty()["status"] == "failed")
     assert (older()["status"], older()["workflow_version"]) == ("running", first()["workflow_version"])
