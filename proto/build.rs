@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Few steps have a journal, a repair or a route, and all others would pay for their size in each copy of these messages.
     for field in [
         "log.v1.Event.kind.step_journaled",
+        "log.v1.Event.kind.function_changed",
         "log.v1.Outcome.kind.suspended",
         "log.v1.StepLeased.route",
         "log.v1.StepQueued.route",

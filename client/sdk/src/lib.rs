@@ -61,7 +61,7 @@ pub use quorus_proto::v1;
 pub use quorus_secrets::Secrets;
 pub use tls::Tls;
 pub use worker::{
-    CancelReason, Cancellation, CheckpointError, LeaseLost, Output, Price, PriceError, Received, TaskContext, TaskError, Worker,
+    CancelReason, Cancellation, CheckpointError, First, LeaseLost, Output, Price, PriceError, Received, StartedChild, TaskContext, TaskError, Worker,
     WorkerBuilder, WorkerError,
 };
 

@@ -35,7 +35,7 @@ pub use change::{
     once::{RunChange, change_once},
     purge::purge_run,
     redrive::redrive,
-    trial::possible_repairs,
+    trial::{possible_repairs, stopped_functions},
 };
 pub use compare::{Baselines, compare_run, earliest_end, tasks_ahead};
 pub use context::ServiceContext;

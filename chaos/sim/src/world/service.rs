@@ -189,7 +189,7 @@ impl Outside for Service {
                 Ending::Succeeded(output) => ("succeeded", content_digest(Some(output))),
                 Ending::Failed(_) => ("failed", String::new()),
                 Ending::Cancelled(_) => ("cancelled", String::new()),
-                Ending::Released(_) | Ending::Suspended(_) => ("released", String::new()),
+                Ending::Released(_) | Ending::Suspended(_) | Ending::Blocked(_) | Ending::Continued(_) => ("released", String::new()),
             };
             self.story.write_down(LedgerEntry { outcome: outcome.to_owned(), output_sha256, ..self.line(task, LedgerEvent::End) });
             ending

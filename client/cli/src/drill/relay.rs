@@ -408,6 +408,8 @@ impl Relay {
             progress.checkpoint.take_if(|_| ending.is_some());
             self.records.push(Record { point, ..task.end.clone() });
         }
+        // A poll without an answer ends in a suspension, which the drill can shorten.
+        progress.journal.take_if(|append| append.poll.is_some());
         if let Some(append) = &mut progress.journal {
             let offset = append.offset as usize;
             while ending.is_none()

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use quorus_language::applying::Definition;
-use quorus_sdk::v1::{self, any_definition, compensation, step::Kind, task_suspended::Time, wait_step::When};
+use quorus_sdk::v1::{self, any_definition, compensation, journal_wait, step::Kind, task_suspended::Time, wait_step::When};
 
 /// The type of the failures that a drill causes. It stands for a step whose attempts are used up: the step does not retry it, but
 /// a container around it does.
@@ -126,17 +126,30 @@ fn cap(time: &mut Option<prost_types::Duration>, max: Duration) {
     }
 }
 
-/// Shortens the wait of a durable function.
+/// Shortens the wait of a durable function. Of several waits, only the first to end is shortened, so that it still is the first.
 pub(super) fn suspension(wait: &mut v1::TaskSuspended, max: Duration) {
-    let max = if wait.signals.is_empty() { max } else { max.max(SECOND) };
-    let time = match wait.time {
-        Some(Time::ForMs(ms)) => Duration::from_millis(ms),
-        Some(Time::Until(until)) => {
-            SystemTime::try_from(until).ok().and_then(|until| until.duration_since(SystemTime::now()).ok()).unwrap_or_default()
-        }
+    // The timeout of a child run must not win only because of the drill.
+    let mut several = wait.waits.as_mut().filter(|several| several.children.is_empty());
+    let several = several.as_mut().map_or(&mut [][..], |several| &mut several.waits);
+    let has_signals = !wait.signals.is_empty() || several.iter().any(|wait| !wait.signals.is_empty());
+    let max_ms = u64::try_from(if has_signals { max.max(SECOND) } else { max }.as_millis()).unwrap_or(u64::MAX);
+    let ms_until = |until| {
+        let left = SystemTime::try_from(until).ok().and_then(|until| until.duration_since(SystemTime::now()).ok());
+        u64::try_from(left.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    };
+    let timed = several.iter_mut().filter_map(|wait| match wait.time? {
+        journal_wait::Time::ForMs(ms) => Some((ms, wait)),
+        journal_wait::Time::Until(until) => Some((ms_until(until), wait)),
+    });
+    if let Some((_, first)) = timed.min_by_key(|(ms, _)| *ms).filter(|(ms, _)| *ms > max_ms) {
+        first.time = Some(journal_wait::Time::ForMs(max_ms));
+    }
+    let ms = match wait.time {
+        Some(Time::ForMs(ms)) => ms,
+        Some(Time::Until(until)) => ms_until(until),
         None => return,
     };
-    if time > max {
-        wait.time = Some(Time::ForMs(max.as_millis().try_into().unwrap_or(u64::MAX)));
+    if ms > max_ms {
+        wait.time = Some(Time::ForMs(max_ms));
     }
 }

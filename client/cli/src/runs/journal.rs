@@ -75,6 +75,20 @@ pub(super) async fn described(globals: &Globals, run: &Run) -> Result<String, Fa
     Ok(described)
 }
 
+/// Says what a plain retry of these runs repeats. The retry itself reports a run that can't be read.
+pub(super) async fn warn_of_repetition(globals: &Globals, client: &Client, ids: &[String]) {
+    for id in ids {
+        let Ok(run) = client.get_run(v1::GetRunRequest { run_id: id.clone(), ..Default::default() }).await else { continue };
+        let has_stopped = |step: &&v1::StepState| {
+            matches!(step.status(), v1::StepStatus::Failed | v1::StepStatus::Cancelled) && !step.step.ends_with(":compensate")
+        };
+        let entries: u32 = run.steps.iter().filter(has_stopped).filter_map(|step| Some(step.journal.as_ref()?.length)).sum();
+        if entries > 0 && run.compensation() != v1::CompensationState::Running {
+            term::remark(globals, &format!("run {id} repeats all recorded calls, with new idempotency keys; entries in its journal: {entries}"));
+        }
+    }
+}
+
 fn functions(run: &Run) -> impl Iterator<Item = (&str, &v1::JournalState)> {
     run.steps.iter().filter_map(|step| Some((step.step.as_str(), step.journal.as_deref().filter(|journal| journal.length > 0)?)))
 }

@@ -32,7 +32,7 @@ pub(crate) enum Command {
     Reject(Decide),
     /// Begin no new attempts of runs until they are resumed
     Pause(Many),
-    /// End the pause of runs, or continue runs that have used up their budget
+    /// End the pause of runs, continue them after their budget, or try blocked functions again
     Resume(Resume),
     /// Go on from the failed steps of runs
     Retry(Repair),
@@ -168,6 +168,9 @@ pub(crate) struct Budget {
 pub(crate) struct Repair {
     #[command(flatten)]
     targets: Targets,
+    /// Durable functions repeat no recorded call, and tasks keep their idempotency keys
+    #[arg(long)]
+    keep_journal: bool,
     #[command(flatten)]
     budget: Budget,
     #[command(flatten)]
@@ -217,11 +220,14 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             })
             .await
         }
-        Command::Retry(Repair { targets, budget: Budget { raise_budget }, why }) => {
+        Command::Retry(Repair { targets, keep_journal, budget: Budget { raise_budget }, why }) => {
+            if !keep_journal {
+                super::journal::warn_of_repetition(globals, &client, &targets.ids).await;
+            }
             let verb = Verb { repairs: true, ..Verb::of_runs("retry", "retried", "status=failed,cancelled,needs_attention") };
             bulk::each(globals, targets, verb, |client, run| {
                 let (reason, principal) = (why.reason.clone(), why.principal(globals));
-                let request = v1::RetryRunRequest { run_id: run.run_id, reason, principal, raise_budget, ..Default::default() };
+                let request = v1::RetryRunRequest { run_id: run.run_id, reason, principal, raise_budget, keep_journal, ..Default::default() };
                 async move { client.retry_run(request).await.map(Some) }
             })
             .await

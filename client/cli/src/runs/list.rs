@@ -185,6 +185,7 @@ fn status(run: &v1::Run, asking: &BTreeSet<String>) -> String {
     }
     let is_over_budget = run.ended_at.is_none() && run.budget.as_ref().is_some_and(|budget| budget.exceeded);
     let status = if is_over_budget { format!("{status}, over budget") } else { status };
+    let status = if run.blocked { format!("{status}, blocked") } else { status };
     if run.late_since.is_some() && run.ended_at.is_none() { format!("{status}, late") } else { status }
 }
 

@@ -50,6 +50,9 @@ impl View {
             EventType::StepLeased => self.enter(event, StepStatus::Leased),
             EventType::StepWaiting => self.enter(event, StepStatus::Waiting),
             EventType::StepAwaiting => self.enter(event, StepStatus::Awaiting),
+            // The function goes on beside this child run.
+            EventType::ChildRequested if event.journal.is_some() => {}
+            EventType::StepClosing => self.enter(event, StepStatus::Awaiting),
             EventType::ScopeStarted | EventType::ScopeReopened | EventType::ChildRequested => self.enter(event, StepStatus::Running),
             EventType::ScopeRetried => self.enter(event, StepStatus::BackingOff),
             EventType::AttemptEnded if event.journal.is_some() => self.enter(event, event.step_status()),

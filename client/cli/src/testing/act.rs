@@ -118,7 +118,7 @@ fn command(action: &Action, index: usize) -> Result<Command, String> {
     }
     if let Some(given) = &action.retry {
         let raise_budget = given.raise_budget;
-        commands.push(Command::Retry { principal: operator(), reason: reason(&given.reason), raise_budget });
+        commands.push(Command::Retry { principal: operator(), reason: reason(&given.reason), raise_budget, keep_journal: false });
     }
     if let Some(given) = &action.compensate {
         commands.push(Command::Compensate { principal: operator(), reason: reason(&given.reason), notify: None });

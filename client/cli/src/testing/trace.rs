@@ -129,6 +129,7 @@ impl Trace {
             EventKind::NoReturnBound { .. } => self.line(event, &step, "is past the point of no return"),
             // These events matter only to the cluster.
             EventKind::ScopeReopened { .. }
+            | EventKind::FunctionChanged { .. }
             | EventKind::ChildStarted { .. }
             | EventKind::ChildCancelRequested { .. }
             | EventKind::ParentNotified

@@ -147,7 +147,7 @@ fn encrypted(context: &TaskContext, ending: Ending) -> Ending {
             details.map(|details| failed(TaskError::Failed(Failure { details: details.map(masked), ..failure })))
         }
         // The checkpoint was encrypted when the attempt made it.
-        Ending::Released(_) | Ending::Suspended(_) | Ending::Cancelled(_) => return ending,
+        Ending::Released(_) | Ending::Suspended(_) | Ending::Blocked(_) | Ending::Continued(_) | Ending::Cancelled(_) => return ending,
     };
     result.unwrap_or_else(|error| failed(TaskError::failed("EncryptionFailed", error.to_string()).non_retryable()))
 }
@@ -166,7 +166,7 @@ fn masked(secrets: &Resolved, ending: Ending) -> Ending {
             ..failure
         }),
         // The checkpoint was masked when the attempt made it.
-        Ending::Released(_) | Ending::Suspended(_) | Ending::Cancelled(_) => ending,
+        Ending::Released(_) | Ending::Suspended(_) | Ending::Blocked(_) | Ending::Continued(_) | Ending::Cancelled(_) => ending,
     }
 }
 
@@ -181,7 +181,7 @@ async fn run(function: Function, context: &TaskContext) -> Ending {
         }
     };
     let joined = match context.end_of_calls(matches!(joined, Ok(Ok(_)))) {
-        Some(Ok(wait)) => return Ending::Suspended(wait),
+        Some(Ok(ending)) => return ending,
         Some(Err(error)) => Ok(Err(error)),
         None => joined,
     };
@@ -250,6 +250,8 @@ fn name(ending: &Ending) -> &'static str {
         Ending::Cancelled(_) => "cancelled",
         Ending::Released(_) => "released",
         Ending::Suspended(_) => "suspended",
+        Ending::Blocked(_) => "blocked",
+        Ending::Continued(_) => "continued",
     }
 }
 

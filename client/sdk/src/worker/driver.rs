@@ -318,7 +318,7 @@ impl Driver {
                 self.leases.checkpoint_refused(refused)
             }
             // Nodes send these only to workers that ask for them, and this worker does not.
-            Message::TaskPart(_) | Message::Batch(_) => Vec::new(),
+            Message::TaskPart(_) | Message::Batch(_) | Message::Journal(_) => Vec::new(),
             Message::BetterNode(better) => {
                 if self.phase == Phase::Working {
                     link.consider(&better.address);

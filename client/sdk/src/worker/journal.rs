@@ -1,11 +1,14 @@
 //! Durable functions: the steps, waits and published values of a task. `docs/design/journal.md` has the rules.
 //!
-//! Calls are made one after another, so the position of a call is that of its entry.
+//! Calls are made one after another, so the number of a call finds its entry.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::HashMap,
+    time::{Duration, SystemTime},
+};
 
 use quorus_lease::Stored;
-use quorus_proto::v1::{Failure, JournalAppend, JournalEntry, JournalKind, Payload, TaskSuspended, task_suspended::Time};
+use quorus_proto::v1::{Failure, JournalAppend, JournalEntry, JournalKind, Payload, TaskContinued, TaskSuspended, task_outcome::Result as Ending, task_suspended::Time};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Output, TaskContext, TaskError};
@@ -14,10 +17,31 @@ use crate::EncryptionError;
 /// How far an attempt has come in its journal.
 #[derive(Default)]
 pub(super) struct Calls {
-    /// Number of the calls that have an entry.
-    done: u32,
+    /// Number of the calls that have ended.
+    pub(super) done: u32,
+    /// Number of the entries that this attempt has appended.
+    appended: u32,
+    is_repairable: bool,
+    /// For the number of each recorded call, the index of its last entry. The end of a child run does not count.
+    recorded: Option<HashMap<u32, usize>>,
     /// The outcome of the attempt, whatever its function returns.
-    pub(super) end: Option<Result<Box<TaskSuspended>, TaskError>>,
+    pub(super) end: Option<Result<Ending, TaskError>>,
+}
+
+/// The calls that need not be made again. A retry has cancelled the child runs before it that have no end.
+fn recorded(journal: &[JournalEntry]) -> HashMap<u32, usize> {
+    let (mut calls, mut open) = (HashMap::new(), HashMap::new());
+    for (index, entry) in journal.iter().enumerate() {
+        match entry.kind() {
+            JournalKind::Retry => open.drain().for_each(|(_, call)| _ = calls.remove(&call)),
+            JournalKind::Wait if entry.begin > 0 => _ = open.remove(&(entry.begin as usize)),
+            kind => {
+                calls.insert(entry.call, index);
+                open.extend((kind == JournalKind::Begin).then_some((index + 1, entry.call)));
+            }
+        }
+    }
+    calls
 }
 
 /// A signal that a function has received.
@@ -32,8 +56,30 @@ pub struct Received {
     pub sender: String,
 }
 
+impl Received {
+    /// `None` if the time has ended the wait.
+    pub(super) fn of(entry: JournalEntry) -> Result<Option<Self>, TaskError> {
+        let value = parse(&entry)?;
+        Ok((!entry.signal.is_empty()).then_some(Self { name: entry.signal, value, sender: entry.sender }))
+    }
+}
+
 /// A function passes the errors of these calls on with `?`. That is also how a wait suspends it.
 impl TaskContext {
+    /// From now on, code that does not fit the journal blocks the function until other code is there, and each step has its own attempts.
+    pub fn make_repairable(&self) {
+        self.reported.calls.lock().is_repairable = self.task.format >= 6;
+    }
+
+    /// Returns the error with which the function ends its round. It begins again with this input and an empty journal.
+    pub fn continue_with(&self, input: &impl Serialize) -> TaskError {
+        let input = json("continue_with", input).and_then(|input| self.like_output(input));
+        let mut calls = self.reported.calls.lock();
+        let next = input.map(|input| TaskContinued { input: Some(input), repairable: calls.is_repairable, tidies_up: false });
+        calls.end.get_or_insert(next.map(Ending::Continued));
+        TaskError::Released
+    }
+
     /// Awaits a future and records its result, unless an earlier attempt has recorded it. An error is not recorded, and ends
     /// the attempt. To handle a failure in the function, return it as a part of the result.
     pub async fn step<T: Serialize + DeserializeOwned>(
@@ -93,8 +139,7 @@ impl TaskContext {
     pub async fn receive(&self, names: &[&str], timeout: Option<Duration>) -> Result<Option<Received>, TaskError> {
         let signals = names.iter().map(|name| (*name).to_owned()).collect();
         let entry = self.suspend("receive", Ok(TaskSuspended { time: timeout.map(after), signals, ..TaskSuspended::default() })).await?;
-        let value = parse(&entry)?;
-        Ok((!entry.signal.is_empty()).then_some(Received { name: entry.signal, value, sender: entry.sender }))
+        Received::of(entry)
     }
 
     /// Starts a child run, and waits for its output or its failure. The workflow must be among the task's `children`.
@@ -105,17 +150,29 @@ impl TaskContext {
         entry.failure.clone().map_or_else(|| parse(&entry).map(Ok), |failure| Ok(Err(failure)))
     }
 
-    async fn suspend(&self, name: &str, wait: Result<TaskSuspended, TaskError>) -> Result<JournalEntry, TaskError> {
+    pub(super) async fn suspend(&self, name: &str, wait: Result<TaskSuspended, TaskError>) -> Result<JournalEntry, TaskError> {
         let execute = async |entry: JournalEntry| {
-            let wait = TaskSuspended { journal_length: entry.after, entry: Some(entry), ..wait? };
-            self.reported.calls.lock().end = Some(Ok(Box::new(wait)));
+            let mut wait = TaskSuspended { journal_length: self.journal_length(), ..wait? };
+            wait.waits.iter_mut().flat_map(|several| &mut several.waits).for_each(|wait| wait.entry = Some(entry.clone()));
+            self.reported.calls.lock().end = Some(Ok(Ending::Suspended(Box::new(TaskSuspended { entry: Some(entry), ..wait }))));
             Err(TaskError::Released)
         };
         self.call(JournalKind::Wait, name, execute).await
     }
 
+    pub(super) fn journal_length(&self) -> u32 {
+        u32::try_from(self.task.journal.len()).unwrap_or(u32::MAX) + self.reported.calls.lock().appended
+    }
+
+    /// The index of the entry of the next call, if that is recorded.
+    pub(super) fn next_recorded(&self) -> Option<usize> {
+        let mut calls = self.reported.calls.lock();
+        let next = calls.done + 1;
+        calls.recorded.get_or_insert_with(|| recorded(&self.task.journal)).get(&next).copied()
+    }
+
     /// Returns the recorded entry of the next call, or that of `execute`. After an error, no further call is made.
-    async fn call(
+    pub(super) async fn call(
         &self,
         kind: JournalKind,
         name: &str,
@@ -124,20 +181,21 @@ impl TaskContext {
         let invalid = |message: &str| TaskError::failed("InvalidStep", message).non_retryable();
         let name = self.secrets.mask_text(name).into_owned();
         let turn = self.reported.turn.try_lock();
-        let (done, end) = {
+        let (done, end, repairable) = {
             let calls = self.reported.calls.lock();
-            (calls.done, calls.end.clone())
+            (calls.done, calls.end.clone(), calls.is_repairable)
         };
-        let entry = match self.task.journal.get(done as usize) {
+        let entry = match self.next_recorded().map(|index| &self.task.journal[index]) {
             _ if end.is_some() => return Err(end.and_then(Result::err).unwrap_or(TaskError::Released)),
             _ if turn.is_err() => Err(invalid("a durable function makes its calls one after another, and steps can't nest")),
             _ if !self.task.has_journal => Err(invalid("durable functions need a cluster with format 5; upgrade all nodes")),
-            Some(entry) if entry.kind() == kind && entry.name == name && entry.call == done + 1 => Ok(entry.clone()),
+            Some(entry) if entry.kind() == kind && entry.name == name => Ok(entry.clone()),
             Some(entry) => Err(order_changed(&format!("call {} is `{name}`", done + 1), entry)),
             None if self.cancellation().is_some() => Err(TaskError::Cancelled { nothing_done: false }),
             None => {
                 let started_at = Some(SystemTime::now().into());
-                execute(JournalEntry { kind: kind.into(), name, call: done + 1, after: done, started_at, ..JournalEntry::default() }).await
+                let (kind, call) = (kind.into(), done + 1);
+                execute(JournalEntry { kind, name, call, after: done, started_at, repairable, ..JournalEntry::default() }).await
             }
         };
         let mut calls = self.reported.calls.lock();
@@ -148,28 +206,30 @@ impl TaskContext {
         entry
     }
 
-    async fn append(&self, entry: JournalEntry) -> Result<(), TaskError> {
+    pub(super) async fn append(&self, entry: JournalEntry) -> Result<(), TaskError> {
         // A checkpoint at the same time would replace the append, and its acknowledgement would count for both.
         let _alone = self.reported.storing.write().await;
-        let append =
-            JournalAppend { offset: entry.after, entries: vec![JournalEntry { ended_at: Some(SystemTime::now().into()), ..entry }] };
+        let entries = vec![JournalEntry { ended_at: Some(SystemTime::now().into()), ..entry }];
+        let append = JournalAppend { offset: self.journal_length(), entries, poll: None };
         let bytes = append.entries[0].value.as_ref().map_or(0, |value| value.data.len());
         if bytes > crate::PAYLOAD_BYTES_MAX {
             let message = format!("the value of `{}` has {bytes} bytes, more than {}", append.entries[0].name, crate::PAYLOAD_BYTES_MAX);
             return Err(TaskError::failed("CheckpointRefused", message).non_retryable());
         }
-        Ok(self.store(self.next_number(), Stored::Journal(append)).await?)
+        self.store(self.next_number(), Stored::Journal(append)).await?;
+        self.reported.calls.lock().appended += 1;
+        Ok(())
     }
 
-    fn like_output(&self, value: Payload) -> Result<Payload, TaskError> {
+    pub(super) fn like_output(&self, value: Payload) -> Result<Payload, TaskError> {
         let value = self.secrets.mask_payload(value);
         self.output_encryption().iter().try_fold(value, |value, encryption| encryption.encrypt_output(value)).map_err(not_encrypted)
     }
 
     /// The end of an attempt that its calls have determined. `has_succeeded` is true if the function has returned an output.
-    pub(super) fn end_of_calls(&self, has_succeeded: bool) -> Option<Result<Box<TaskSuspended>, TaskError>> {
+    pub(super) fn end_of_calls(&self, has_succeeded: bool) -> Option<Result<Ending, TaskError>> {
+        let missed = self.next_recorded().filter(|_| has_succeeded).map(|index| &self.task.journal[index]);
         let mut calls = self.reported.calls.lock();
-        let missed = self.task.journal.get(calls.done as usize).filter(|_| has_succeeded);
         let missed = missed.map(|entry| Err(order_changed(&format!("the task returned before call {}", calls.done + 1), entry)));
         calls.end.take().or(missed)
     }
@@ -188,12 +248,12 @@ fn not_encrypted(error: EncryptionError) -> TaskError {
     TaskError::failed("EncryptionFailed", error.to_string()).non_retryable()
 }
 
-fn json(name: &str, value: &impl Serialize) -> Result<Payload, TaskError> {
+pub(super) fn json(name: &str, value: &impl Serialize) -> Result<Payload, TaskError> {
     let invalid = |error| TaskError::failed("InvalidOutput", format!("the value of `{name}` is not JSON: {error}")).non_retryable();
     serde_json::to_value(value).map(|value| Output::from(value).0).map_err(invalid)
 }
 
-fn parse<T: DeserializeOwned>(entry: &JournalEntry) -> Result<T, TaskError> {
+pub(super) fn parse<T: DeserializeOwned>(entry: &JournalEntry) -> Result<T, TaskError> {
     let text = entry.value.as_ref().map(|value| &value.data[..]).filter(|data| !data.is_empty()).unwrap_or(b"null");
     let invalid = |error| TaskError::failed("InvalidStep", format!("the result of `{}` does not fit its type: {error}", entry.name));
     serde_json::from_slice(text).map_err(|error| invalid(error).non_retryable())

@@ -26,6 +26,7 @@ mod attempt;
 mod builder;
 mod context;
 mod driver;
+mod first;
 mod journal;
 mod link;
 mod price;
@@ -35,6 +36,7 @@ mod state;
 
 pub use builder::{Worker, WorkerBuilder, WorkerError};
 pub use context::{CancelReason, Cancellation, CheckpointError, LeaseLost, Output, TaskContext, TaskError};
+pub use first::{First, StartedChild};
 pub use journal::Received;
 pub use price::{Price, PriceError};
 pub use state::WorkerState;

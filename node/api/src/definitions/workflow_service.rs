@@ -21,6 +21,7 @@ use quorus_node_service::{
     },
 };
 use quorus_node_service::{quotas, system::STRICT_RULES};
+use quorus_node_state::formats::Format;
 use quorus_node_state::{
     limits::{LimitRules, LimitTarget, hosts_by_step},
     system::{DefinitionKey, Draft, SystemAnswer, SystemCommand, WorkflowVersion},
@@ -51,8 +52,12 @@ pub(super) struct Checked {
 impl Checked {
     /// The command that stores the workflow.
     pub(super) fn command(&self, principal: quorus_engine::Principal) -> SystemCommand {
+        self.command_with(principal, false)
+    }
+
+    fn command_with(&self, principal: quorus_engine::Principal, keep_latest: bool) -> SystemCommand {
         let ((workflow, digest), (namespace, name)) = (quorus_language::canonical(&self.workflow), names(Some(&self.workflow)));
-        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal }
+        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal, keep_latest }
     }
 
     /// The warnings that depend on the cluster, and on the other definitions in `state`.
@@ -279,6 +284,10 @@ impl Api {
             return None;
         }
         group.read_barrier().await.ok()?;
+        match self.reused_version(checked, message, digest) {
+            Ok(None) => {}
+            reused => return reused.transpose(),
+        }
         let of_policies = match policies::judge_workflow(
             &self.context,
             &self.context.system.policies(),
@@ -289,7 +298,7 @@ impl Api {
             Ok(warnings) => warnings,
             Err(denial) => return Some(Err(denial)),
         };
-        let command = checked.command(principal);
+        let command = checked.command_with(principal, message.keep_latest && self.context.system.format() >= Format::V6);
         let answer = match change::propose(&self.context, request_context, group, &command).await? {
             Ok(SystemAnswer::WorkflowApplied(applied)) => applied,
             Ok(_) => return Some(Err(errors::outcome_unknown())),
@@ -305,6 +314,27 @@ impl Api {
         };
         let warnings = [checked.warnings.clone(), of_policies].concat();
         Some(Ok(v1::ApplyWorkflowResponse { workflow: Some(workflow), changed: answer.changed, revision: answer.revision, warnings }))
+    }
+
+    /// The answer with the newest version that has this digest, if the request asks for that.
+    fn reused_version(
+        &self,
+        checked: &Checked,
+        message: &v1::ApplyWorkflowRequest,
+        digest: [u8; 32],
+    ) -> Result<Option<v1::ApplyWorkflowResponse>, Status> {
+        const PAGE: usize = 100;
+        let (namespace, name) = names(Some(&checked.workflow));
+        let mut before = message.reuse_version.then_some(0);
+        while let Some(number) = before {
+            let page = self.context.system.list_versions(&namespace, &name, number, PAGE).map_err(|error| errors::internal(&error))?;
+            if let Some(known) = page.versions.iter().find(|known| known.digest == digest) {
+                let (workflow, warnings) = (Some(version(known)?), checked.warnings.clone());
+                return Ok(Some(v1::ApplyWorkflowResponse { workflow, changed: false, revision: known.revision, warnings }));
+            }
+            before = page.next;
+        }
+        Ok(None)
     }
 
     async fn would_apply(

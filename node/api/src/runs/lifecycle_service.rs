@@ -81,6 +81,7 @@ impl LifecycleService for Api {
 
     async fn retry_run(&self, request: Request<v1::RetryRunRequest>) -> Reply<v1::RetryRunResponse> {
         let command = |message: &v1::RetryRunRequest| Command::Retry {
+            keep_journal: message.keep_journal,
             principal: from_proto::principal(message.principal.clone()),
             reason: message.reason.clone(),
             raise_budget: message.raise_budget,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, RunStatus, SkipCause, StepId, StepState, StepStatus};
-use quorus_node_request::wire::to_proto::{failure, payload, principal, run_status, step_status, time};
+use quorus_node_request::wire::to_proto::{failure, payload, principal, step_status, time};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_views::states::scope_compensation;
@@ -196,16 +196,7 @@ impl StepsView<'_> {
             checkpoint: state.checkpoint.as_ref().map(payload),
             preemptions: state.preemptions,
             generation: state.generation,
-            child: state.child.as_deref().map(|child| v1::ChildState {
-                run_id: child.run_id.clone(),
-                run_uid: child.uid.to_string(),
-                status: match (child.ended, child.started) {
-                    (Some(status), _) => run_status(status).into(),
-                    (None, true) => v1::RunStatus::Running.into(),
-                    (None, false) => v1::RunStatus::Unspecified.into(),
-                },
-                workflow: child.workflow.clone(),
-            }),
+            child: state.child.as_deref().map(quorus_node_request::wire::to_proto::child_state),
             compensation: compensation_of(self.run, id, state).map_or(v1::CompensationState::Unspecified, undoing).into(),
             in_doubt: state.in_doubt,
             signal: state.suspension().and_then(|wait| wait.signals.first().cloned()).unwrap_or_default(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message as _;
-use quorus_engine::{AttentionCause, Captions, Failure, RunInfo, Timestamp};
+use quorus_engine::{StepState, AttentionCause, Captions, Failure, RunInfo, Timestamp};
 use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::definitions::{notifier::event_of, resource::short_hash};
 use quorus_node_service::captions::of_stored;
@@ -77,7 +77,15 @@ impl Message {
         let about = if event == NotifierEvent::ApprovalWaits { format!("/{}", notice.step) } else { String::new() };
         let captions = |captions: &Captions<'_>| (captions.item_name(&notice.step), captions.description(&notice.step));
         let (item, description) = of_stored(store, plans, info.uid, captions).unwrap_or_default();
-        let (title, reason) = words(notice, run, &item, &description);
+        let is_blocked = notice.cause() == NoticeCause::NeedsAttention && run.head.attention.is_none() && !notice.step.is_empty();
+        let blocked = if is_blocked { store.step(info.uid, &notice.step.as_str().into())?.filter(StepState::is_blocked) } else { None };
+        let (title, reason) = match blocked.and_then(|state| state.failure) {
+            Some(failure) => (
+                format!("Run {}/{} needs attention: its function is blocked, and waits for other code", info.namespace, info.run_id),
+                format!("{}: {}", failure.kind, failure.message),
+            ),
+            None => words(notice, run, &item, &description),
+        };
         Ok(Self {
             event,
             key: key(&format!("quorus/run/{}/{}{about}", info.uid, name_of(event))),

@@ -133,7 +133,7 @@ impl Change {
         form: Values,
         request_id: String,
     ) -> Result<(), Status> {
-        let Values { reason, principal, step, name, text, payload, raise_budget, workflow_version, no_compensate, incident } = form;
+        let Values { reason, principal, step, name, text, payload, raise_budget, workflow_version, no_compensate, incident, keep_journal } = form;
         let mut lifecycle = api.lifecycle();
         match self {
             Self::Pause => lifecycle.pause_run(v1::PauseRunRequest { namespace, run_id, reason, principal, request_id }).await.map(drop),
@@ -142,7 +142,8 @@ impl Change {
                 .await
                 .map(drop),
             Self::Retry => {
-                lifecycle.retry_run(v1::RetryRunRequest { namespace, run_id, reason, principal, request_id, raise_budget }).await.map(drop)
+                let request = v1::RetryRunRequest { namespace, run_id, reason, principal, request_id, raise_budget, keep_journal };
+                lifecycle.retry_run(request).await.map(drop)
             }
             Self::Restart => {
                 lifecycle.restart_run(v1::RestartRunRequest { namespace, run_id, step, reason, principal, request_id }).await.map(drop)
@@ -188,6 +189,7 @@ pub(crate) struct Values {
     workflow_version: u64,
     no_compensate: bool,
     incident: bool,
+    keep_journal: bool,
 }
 
 impl Values {
@@ -214,6 +216,7 @@ impl Values {
             workflow_version: number(&word("version"), "the version is not a whole number such as 3")?,
             no_compensate: !word("no_compensate").is_empty(),
             incident: !word("incident").is_empty(),
+            keep_journal: !word("keep_journal").is_empty(),
         })
     }
 }

@@ -4,15 +4,16 @@
 //! All effects can also be derived from the stored state, as a new leader does. The leader that
 //! made the decision takes them from the events, which is faster.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{
-    AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Payload, Run, RunStatus, RunUid, StepId, StepState, StepStatus, TimerKind,
+    AttemptRef, Event, EventKind, Failure, JournalKind, Outcome, OutcomeKind, Payload, Run, RunStatus, RunUid, StepId, StepState, StepStatus, TimerKind,
     Timestamp, Token,
 };
 use quorus_node_base::observe::{handles, names};
-use quorus_node_request::routing::RunKey;
+use quorus_node_request::{routing::RunKey, wire::journal};
 use quorus_node_state::{
+    formats::Format,
     store::{ShardStore, StoreError, Timer},
     system::{SecretBook, SloBook},
 };
@@ -45,8 +46,8 @@ pub(super) struct Effects<'a> {
     pub is_secure: bool,
     pub objectives: Arc<SloBook>,
     pub store: &'a ShardStore,
-    /// True if the format of the cluster has journals.
-    pub has_journals: bool,
+    /// The active format of the cluster.
+    pub format: Format,
 }
 
 /// A leased attempt whose task may not use a secret or a limit that it names. The run actor has to fail the
@@ -137,6 +138,7 @@ impl Effects<'_> {
                 // events, or in the outbox of the run: see `outbox`.
                 EventKind::StepCheckpointed { .. }
                 | EventKind::StepJournaled { .. }
+                | EventKind::FunctionChanged { .. }
                 | EventKind::RunFailing { .. }
                 | EventKind::RunCancelRequested { .. }
                 | EventKind::PhaseChanged { scope: Some(_), .. }
@@ -197,7 +199,30 @@ impl Effects<'_> {
                 }
             }
         }
+        if current {
+            self.answer_polls(events);
+        }
         Ok(refused)
+    }
+
+    /// Sends the ends of waits to the attempts that have polled them.
+    fn answer_polls(&self, events: &[Event]) {
+        let mut answers = BTreeMap::<&StepId, Vec<v1::JournalEntry>>::new();
+        for event in events {
+            if let EventKind::StepJournaled { step, attempt, entry, .. } = &event.kind
+                && entry.kind == JournalKind::Wait
+                && self.run.step(step).is_some_and(|state| state.lease.is_some() && state.attempt == *attempt)
+            {
+                answers.entry(step).or_default().push(journal::for_worker(entry));
+            }
+        }
+        for (step, entries) in answers {
+            let length = self.run.step(step).and_then(|state| state.journal.as_ref()).map_or(0, |journal| journal.length);
+            let Some(name) = self.lease_name(step) else { continue };
+            // A worker appends nothing until it has the answer, so these entries are the last ones.
+            let offset = length.saturating_sub(u32::try_from(entries.len()).unwrap_or(u32::MAX));
+            self.dispatcher.answer(&name, v1::JournalAnswer { lease: name.encode(), offset, entries });
+        }
     }
 
     /// Returns the failure to record if the task of this step may not use a secret or a limit that it names.
@@ -268,10 +293,13 @@ impl Effects<'_> {
         else {
             return Ok(None);
         };
-        task.has_journal = self.has_journals;
+        task.has_journal = self.format >= Format::V5;
+        task.format = if self.format >= Format::V6 { self.format.number() } else { 0 };
         task.journal = self.journal(&name.attempt.step)?;
         if let Some(undone) = name.attempt.step.undoes() {
             task.undo = self.journal(&undone)?.into_iter().filter(|entry| !entry.undo.is_empty()).collect();
+            let key = self.run.step(&undone).map(|state| self.run.info().current_key(&undone, state));
+            task.undone_key = key.map(|key| data_encoding::HEXLOWER.encode(&key)).unwrap_or_default();
         }
         Ok(Some(task))
     }
@@ -286,7 +314,7 @@ impl Effects<'_> {
             return Err(StoreError::Missing { what: "entries of a journal", uid });
         }
         let entry = |(_, event): &(u64, Event)| match &event.kind {
-            EventKind::StepJournaled { entry, .. } => Some(quorus_node_request::wire::journal::for_worker(entry)),
+            EventKind::StepJournaled { entry, .. } => Some(journal::for_worker(entry)),
             _ => None,
         };
         Ok(events.iter().rev().filter_map(entry).collect())
@@ -365,7 +393,8 @@ fn seconds_between(from: Timestamp, to: Timestamp) -> f64 {
 /// message.
 fn not_from_the_worker(outcome: &Outcome) -> Option<&'static str> {
     match outcome {
-        Outcome::Succeeded(_) | Outcome::Failed(_) | Outcome::Released(_) | Outcome::Suspended(_) => None,
+        Outcome::Succeeded(_) | Outcome::Failed(_) | Outcome::Released(_) => None,
+        Outcome::Suspended(_) | Outcome::Blocked(_) | Outcome::Continued(_) => None,
         Outcome::TimedOut(_) => Some("the attempt timed out"),
         Outcome::Abandoned(_) => Some("the lease was lost"),
         Outcome::Cancelled { .. } => Some("the attempt was cancelled"),
@@ -377,7 +406,8 @@ fn permit_end(outcome: &Outcome) -> PermitEnd {
     match outcome {
         Outcome::Succeeded(_) => PermitEnd::Succeeded,
         Outcome::Failed(_) | Outcome::TimedOut(_) => PermitEnd::Failed,
-        Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => PermitEnd::Neutral,
+        Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Cancelled { .. } => PermitEnd::Neutral,
+        Outcome::Suspended(_) | Outcome::Blocked(_) | Outcome::Continued(_) => PermitEnd::Neutral,
     }
 }
 
@@ -468,7 +498,7 @@ mod tests {
             is_secure: false,
             objectives: Arc::default(),
             store: &ShardStore::new(quorus_node_state::store::testing::disk_with([]), 1),
-            has_journals: true,
+            format: Format::NEWEST,
         };
         assert!(effects.redeliver(&step, Token(2), SessionKey { link: 0, session: 1 }).unwrap().is_none());
         let told = responses.try_recv().ok().and_then(|response| response.message);

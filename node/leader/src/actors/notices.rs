@@ -32,7 +32,7 @@ struct Standing {
     failed: Option<Timestamp>,
     /// When the run became late. `None` if it is not late, or has ended.
     late: Option<Timestamp>,
-    /// How often the run has needed attention so far. 0 if it does not need attention now.
+    /// 0 if the run needs no attention. Otherwise it differs for each time: 1 for a blocked function, else 1 more than their count.
     attention: u32,
     /// The approval steps that wait for people.
     waiting: BTreeSet<StepId>,
@@ -110,7 +110,7 @@ impl Standing {
             failed: (head.status == RunStatus::Failed && run.info().parent.is_none() && !run.info().labels.contains_key(labels::POLL))
                 .then(|| head.ended_at.unwrap_or_default()),
             late: head.late_since.filter(|_| is_open),
-            attention: if head.status == RunStatus::NeedsAttention { head.attentions } else { 0 },
+            attention: if head.status == RunStatus::NeedsAttention { head.attentions + 1 } else { u32::from(is_open && head.blocked > 0) },
             waiting: approvals.iter().filter(|step| is_open && run.step_status(step) == StepStatus::Awaiting).cloned().collect(),
         }
     }
@@ -182,6 +182,9 @@ fn failed_step(run: &Run, cause: NoticeCause) -> Option<StepId> {
     let attention = run.head().attention.as_ref().filter(|_| cause == NoticeCause::NeedsAttention);
     if let Some(step) = attention.and_then(|attention| attention.step.clone()) {
         return Some(step);
+    }
+    if cause == NoticeCause::NeedsAttention && attention.is_none() {
+        return run.open_steps().find(|(_, state)| state.is_blocked()).map(|(id, _)| id.clone());
     }
     // A container fails because of a step inside of it, so only steps without a body are causes.
     let is_reason = |id: &StepId| run.is_current(id) && run.planned(id).is_some_and(|planned| planned.body.is_empty());

@@ -3,7 +3,7 @@
 //! Such a message may be lost: the outbox index on disk has the entry, too, and the courier scans
 //! the index when a leadership begins and from time to time.
 
-use quorus_engine::{Event, EventKind, Run, RunUid, StepId};
+use quorus_engine::{ChildNews, Event, EventKind, FunctionChange, Run, RunUid, StepId};
 use quorus_node_request::routing::RunKey;
 use tokio::sync::mpsc;
 
@@ -61,6 +61,9 @@ fn may_owe(event: &Event) -> Option<Option<&StepId>> {
         EventKind::ChildRequested { step, .. }
         | EventKind::ChildCancelRequested { step, .. }
         | EventKind::ChildCompensationRequested { step, .. } => Some(Some(step)),
+        EventKind::FunctionChanged { step, change } => {
+            matches!(**change, FunctionChange::Child { news: ChildNews::Requested | ChildNews::CancelRequested(_), .. }).then_some(Some(step))
+        }
         EventKind::RunEnded { .. } | EventKind::SlotRequested { .. } => Some(None),
         _ => None,
     }

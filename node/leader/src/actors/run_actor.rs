@@ -456,7 +456,7 @@ impl RunState {
             is_secure: self.with.context.system.is_secure(),
             objectives: self.with.context.system.objectives(),
             store: &self.with.store,
-            has_journals: self.with.context.system.format() >= Format::V5,
+            format: self.with.context.system.format(),
         }
     }
 

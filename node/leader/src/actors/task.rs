@@ -33,7 +33,7 @@ pub(crate) fn task(
     Some(v1::Task {
         lease: lease.encode_to_vec().into(),
         token: name.attempt.token.0,
-        idempotency_key: data_encoding::HEXLOWER.encode(&info.idempotency_key(&name.attempt.step, state.generation)),
+        idempotency_key: data_encoding::HEXLOWER.encode(&info.current_key(&name.attempt.step, state)),
         namespace: lease.namespace,
         run_id: lease.run_id,
         run_uid: info.uid.to_string(),
@@ -42,7 +42,7 @@ pub(crate) fn task(
         attempt: name.attempt.attempt,
         r#type: task.task_type.clone(),
         queue: if state.queue.is_empty() { task.queue.clone() } else { state.queue.clone() },
-        input: state.input.as_ref().map(to_proto::payload),
+        input: state.task_input().map(to_proto::payload),
         checkpoint: state.checkpoint.as_ref().map(to_proto::payload),
         attempt_timeout_ms: planned.attempt_timeout_times_usual.and(granted).unwrap_or(task.attempt_timeout.0),
         heartbeat_timeout_ms: task.heartbeat_timeout.map_or(0, |timeout| timeout.0),
@@ -56,10 +56,12 @@ pub(crate) fn task(
         starter: task.builtin.is_some().then(|| to_proto::principal(info.starter())),
         // A restarted step may still be in doubt because of its earlier generation. Its idempotency key is new, so
         // the worker is only warned if an earlier attempt had this key.
-        in_doubt: state.in_doubt && state.failures + state.preemptions > 0,
+        in_doubt: state.in_doubt && (state.failures + state.preemptions + state.kept_generations > 0 || state.is_blocked()),
         fails_on_crash: task.fail_on_crash,
         has_compensation: planned.compensation.is_some(),
         cancel_grace_ms: task.assured_grace(Millis::of(cancel_grace)).map_or(0, |grace| grace.0),
+        children: task.children.iter().cloned().collect(),
+        round: state.journal.as_ref().map_or(0, |journal| journal.round),
         // The caller adds what comes from the history.
         ..v1::Task::default()
     })

@@ -300,6 +300,11 @@ impl Dispatcher {
         }
     }
 
+    /// Sends the answer to a poll to the worker that holds the lease. It may be lost.
+    pub fn answer(&self, name: &LeaseName, answer: v1::JournalAnswer) {
+        self.inner.tables.lock().answer(name, answer);
+    }
+
     /// Pushes the task of a lease again, if the worker still has this session.
     pub fn redeliver(&self, name: &LeaseName, session: SessionKey, task: v1::Task) {
         let wall = self.inner.clock.now();

@@ -110,6 +110,9 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         }
         let attempt = name.attempt.clone();
         let command = match (progress.journal, progress.checkpoint) {
+            (Some(v1::JournalAppend { offset, poll: Some(waits), .. }), _) => {
+                Command::Poll { attempt, offset, waits: journal::open_waits(waits) }
+            }
             (Some(append), _) => {
                 Command::Journal { attempt, offset: append.offset, entries: append.entries.into_iter().map(journal::from_worker).collect() }
             }

@@ -207,6 +207,14 @@ impl Tables {
         send(&known.link, Message::Cancel(peer::CancelPushed { session: session.session, cancel: Some(cancel) }));
     }
 
+    /// Sends the answer to a poll, if the worker of the lease has a session.
+    pub(super) fn answer(&self, name: &LeaseName, answer: v1::JournalAnswer) {
+        let session = self.leases.get(name.uid, &name.attempt).and_then(|lease| lease.session);
+        if let Some((key, known)) = session.and_then(|key| Some((key, self.sessions.get(key)?))) {
+            send(&known.link, Message::Answered(peer::AnsweredPoll { session: key.session, answer: Some(answer) }));
+        }
+    }
+
     /// Returns the credits that a worker's session owes to its gateway, as far as the session has unspent ones.
     pub(super) fn pay(&mut self, key: SessionKey) {
         let credits = self.sessions.pay(key);

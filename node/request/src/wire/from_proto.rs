@@ -54,6 +54,10 @@ pub fn outcome(result: Option<v1::task_outcome::Result>) -> Option<Outcome> {
         Result::Cancelled(cancelled) => Outcome::Cancelled { nothing_done: cancelled.nothing_done },
         Result::Released(released) => Outcome::Released(released.checkpoint.map(payload)),
         Result::Suspended(wait) => Outcome::Suspended(Box::new(super::journal::suspension(*wait))),
+        Result::Blocked(reported) => Outcome::Blocked(failure(reported)),
+        Result::Continued(v1::TaskContinued { input, repairable, tidies_up }) => {
+            Outcome::Continued(quorus_engine::NextRound { input: input.map(payload), repairable, tidies_up })
+        }
     })
 }
 

@@ -1,6 +1,6 @@
 //! Converts history events to messages for clients.
 
-use quorus_engine::{Event, EventKind, Outcome, SkipCause, StepId};
+use quorus_engine::{ChildNews, Event, EventKind, FunctionChange, Outcome, SkipCause, StepId};
 use quorus_proto::v1::{self, EventType};
 
 use super::to_proto::{failure, payload, principal, run_status, step_status, time};
@@ -157,6 +157,7 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         | EventKind::ChildCancelRequested { .. }
         | EventKind::ChildCompensationRequested { .. }
         | EventKind::ChildEnded { .. } => child_into(wire, kind),
+        EventKind::FunctionChanged { step, change } => function_into(wire, step, change),
         EventKind::SlotRequested { key, deadline, .. } => {
             wire.r#type = EventType::SlotRequested.into();
             wire.key = super::to_proto::key(key);
@@ -208,6 +209,38 @@ fn child_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
     }
 }
 
+/// The child runs of a function have the events of other child runs. `journal` tells them apart, and names their call.
+fn function_into(wire: &mut v1::HistoryEvent, step: &StepId, change: &FunctionChange) {
+    let kind = match change {
+        FunctionChange::Child { name, uid, run_id, news, seq: _ } => {
+            (wire.child_run_id, wire.child_run_uid) = (run_id.clone(), uid.to_string());
+            let kind = v1::JournalKind::Begin.into();
+            wire.journal = Some(Box::new(v1::JournalEntry { kind, name: name.clone(), ..v1::JournalEntry::default() }));
+            match news {
+                ChildNews::Requested => EventType::ChildRequested,
+                ChildNews::Started => EventType::ChildStarted,
+                ChildNews::CancelRequested(reason) => {
+                    wire.reason = reason.clone();
+                    EventType::ChildCancelRequested
+                }
+                ChildNews::Ended { status, failure: cause, .. } => {
+                    (wire.run_status, wire.failure) = (run_status(*status).into(), cause.as_ref().map(failure));
+                    EventType::ChildEnded
+                }
+            }
+        }
+        FunctionChange::Closing(end) => {
+            (wire.outcome, wire.step_status) = (end.status.name().to_owned(), v1::StepStatus::Awaiting.into());
+            EventType::StepClosing
+        }
+        FunctionChange::SignalsForgotten(signals) => {
+            wire.total = u32::try_from(signals.len()).unwrap_or(u32::MAX);
+            EventType::SignalsForgotten
+        }
+    };
+    of_step(wire, kind, step);
+}
+
 /// Converts events of the run as a whole.
 fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
     match kind {
@@ -234,7 +267,8 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.failure = why.as_ref().map(failure);
             wire.run_status = v1::RunStatus::NeedsAttention.into();
         }
-        EventKind::Repaired { repair, step, principal: who, reason, overrides, addresses: _ } => {
+        EventKind::Repaired { repair, step, principal: who, reason, overrides, addresses: _, keeps_journals } => {
+            wire.keep_journal = *keeps_journals;
             wire.r#type = EventType::Repaired.into();
             wire.repair = repair.name().to_owned();
             wire.step = step.as_ref().map(StepId::to_string).unwrap_or_default();
@@ -322,7 +356,16 @@ fn outcome_into(wire: &mut v1::HistoryEvent, outcome: &Outcome) {
             wire.journal = Some(Box::new(super::journal::for_history(&wait.entry)));
             wire.payload = wait.child_input.as_ref().map(payload);
             wire.signal = wait.signals.join(", ");
-            ("suspended", if wait.signals.is_empty() { v1::StepStatus::Waiting } else { v1::StepStatus::Awaiting })
+            let awaits = !wait.signals.is_empty() || wait.several.is_some() && wait.time.is_none();
+            ("suspended", if awaits { v1::StepStatus::Awaiting } else { v1::StepStatus::Waiting })
+        }
+        Outcome::Blocked(cause) => {
+            wire.failure = Some(failure(cause));
+            ("blocked", v1::StepStatus::BackingOff)
+        }
+        Outcome::Continued(next) => {
+            wire.payload = next.input.as_ref().map(payload);
+            ("continued", v1::StepStatus::Queued)
         }
         Outcome::Cancelled { .. } => ("cancelled", v1::StepStatus::Cancelled),
     };

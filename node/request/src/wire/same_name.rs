@@ -49,8 +49,8 @@ same_names!(RunStatus in [log::RunStatus, v1::RunStatus] {
 same_names!(StepStatus in [log::StepStatus, v1::StepStatus] {
     Pending, Queued, Leased, Waiting, BackingOff, Succeeded, Failed, Skipped, Cancelled, Running, Awaiting
 });
-same_names!(OutcomeKind in [log::OutcomeKind] { Succeeded, Failed, TimedOut, Abandoned, Released, Cancelled, Suspended });
-same_names!(JournalKind in [log::JournalKind, v1::JournalKind] { Step, Wait, Publish });
+same_names!(OutcomeKind in [log::OutcomeKind] { Succeeded, Failed, TimedOut, Abandoned, Released, Cancelled, Suspended, Blocked, Continued });
+same_names!(JournalKind in [log::JournalKind, v1::JournalKind] { Step, Wait, Publish, Begin, Cancel, Patch, Retry, Stop });
 same_names!(SkipCause in [log::SkipCause] { If, Upstream, UpstreamFailure, RunOn, Operator, DryRun, DryRunStop });
 same_names!(AttentionCause in [log::AttentionCause] { Hold, NoReturn, CompensationFailed, CompensationTimeout });
 same_names!(Repair in [log::Repair] { Retry, RestartFrom, Skip, Compensate, Migrate });

@@ -45,6 +45,16 @@ pub fn principal(principal: &Principal) -> v1::Principal {
     v1::Principal { subject, roles, issuer, verified, poster }
 }
 
+/// Converts what a step knows of a child run.
+pub fn child_state(child: &quorus_engine::ChildState) -> v1::ChildState {
+    let status = match (child.ended, child.started) {
+        (Some(status), _) => run_status(status),
+        (None, true) => v1::RunStatus::Running,
+        (None, false) => v1::RunStatus::Unspecified,
+    };
+    v1::ChildState { run_id: child.run_id.clone(), run_uid: child.uid.to_string(), status: status.into(), workflow: child.workflow.clone() }
+}
+
 /// Converts a stored principal.
 pub fn stored_principal(principal: log::Principal) -> v1::Principal {
     let log::Principal { subject, roles, issuer, verified, poster } = principal;
@@ -119,6 +129,7 @@ pub fn run_summary(shard: u32, info: &RunInfo, head: &RunHead) -> v1::Run {
         }),
         expected_by: head.expected_by.map(time),
         late_since: head.late_since.map(time),
+        blocked: head.blocked > 0,
         repaired: !head.repairs.is_empty(),
         repairs: head.repairs.iter().map(repair).collect(),
         dry_run: info.dry_run,

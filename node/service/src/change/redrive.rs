@@ -91,7 +91,7 @@ async fn retry(context: &ServiceContext, message: &v1::RedriveDeadLetterRequest,
         ..v1::RetryRunRequest::default()
     };
     let principal = from_proto::principal(message.principal.clone());
-    let command = Command::Retry { principal, reason: retry.reason.clone(), raise_budget: 0.0 };
+    let command = Command::Retry { principal, reason: retry.reason.clone(), raise_budget: 0.0, keep_journal: false };
     match change_once(context, &RequestContext::within(ANSWER_WITHIN), &mut retry, &command).await {
         Ok(_) => Ok(()),
         // The run is active, or has succeeded.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorus_engine::{ApprovalsBehind, Command, Context, Millis, NoCredits, Plan, Principal, Rejection, Run, StepId, decide};
+use quorus_engine::{Compensation, StepStatus, ApprovalsBehind, Command, Context, Millis, NoCredits, Plan, Principal, Rejection, Run, StepId, decide};
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
@@ -57,18 +57,30 @@ impl<'c> Trial<'c> {
     }
 }
 
+/// The functions that a retry would call again, with the lengths of their journals.
+pub fn stopped_functions(run: &LoadedRun) -> impl Iterator<Item = (&StepId, u32)> {
+    let is_undoing = run.head.compensation == Compensation::Running;
+    run.steps.iter().filter_map(move |(id, state)| {
+        let has_stopped = matches!(state.status, StepStatus::Failed | StepStatus::Cancelled) && !state.handled && id.undoes().is_none();
+        Some((id, state.journal.as_ref().filter(|_| has_stopped && !is_undoing)?.length))
+    })
+}
+
 /// The repairs that a run, and one of its steps, would accept now. `step` may be empty.
 ///
 /// # Errors
 /// If the workflows that its steps start can't be read.
 pub fn possible_repairs(context: &ServiceContext, run: LoadedRun, plan: Arc<Plan>, step: &str) -> Result<v1::PossibleRepairs, Status> {
+    let has_stopped_function = stopped_functions(&run).next().is_some();
     let trial = Trial::new(context, run, plan)?;
     let (principal, reason) = (Principal::default, String::new);
+    let can_retry = |keep_journal| trial.is_possible(&Command::Retry { principal: principal(), reason: reason(), raise_budget: 0.0, keep_journal });
     let can_skip = |step: StepId| trial.is_possible(&Command::Skip { step, output: None, principal: principal(), reason: reason() });
     let can_restart = |step: StepId| trial.is_possible(&Command::RestartFrom { step, principal: principal(), reason: reason() });
     let step = (!step.is_empty()).then(|| StepId::from(step));
     Ok(v1::PossibleRepairs {
-        retry: trial.is_possible(&Command::Retry { principal: principal(), reason: reason(), raise_budget: 0.0 }),
+        retry: can_retry(false),
+        keep_journal: has_stopped_function && can_retry(true),
         compensate: trial.is_possible(&Command::Compensate { principal: principal(), reason: reason(), notify: None }),
         restart: step.clone().is_some_and(can_restart),
         skip: step.clone().is_some_and(can_skip),

@@ -32,7 +32,7 @@ fn code_of(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::Unverified(_) => (Code::PermissionDenied, reason::UNVERIFIED_PRINCIPAL),
         Rejection::AlreadyApproved { .. } => (Code::FailedPrecondition, reason::ALREADY_DECIDED),
         Rejection::RunActive(_) => (Code::FailedPrecondition, reason::RUN_ACTIVE),
-        Rejection::NothingToRetry(_) => (Code::FailedPrecondition, reason::NOT_RETRYABLE),
+        Rejection::NothingToRetry(_) | Rejection::JournalNotKept(_) => (Code::FailedPrecondition, reason::NOT_RETRYABLE),
         Rejection::NothingToCompensate(_) => (Code::FailedPrecondition, reason::NOT_COMPENSABLE),
         Rejection::BudgetSpent(_) => (Code::FailedPrecondition, reason::BUDGET_EXCEEDED),
         Rejection::NoBudget => (Code::FailedPrecondition, reason::NO_BUDGET),

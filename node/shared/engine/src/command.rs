@@ -56,6 +56,15 @@ pub enum Command {
         /// The entries. The journal may have some of them already.
         entries: Vec<crate::JournalEntry>,
     },
+    /// A worker asks to end those waits of its function that are over, while the attempt goes on.
+    Poll {
+        /// The attempt that waits.
+        attempt: AttemptRef,
+        /// Length of the journal, as the worker knows it.
+        offset: u32,
+        /// All open waits.
+        waits: crate::OpenWaits,
+    },
     /// A worker reports what its attempt has used.
     ReportUsage {
         /// The attempt that reports its usage.
@@ -153,7 +162,7 @@ pub enum Command {
         /// Reason for the command, which the history shows.
         reason: String,
     },
-    /// Resume a paused run. Timers that expired in the meantime act now.
+    /// Resume a paused run. Timers that expired in the meantime act now, and blocked functions are tried again.
     Resume {
         /// Who resumes the run.
         principal: Principal,
@@ -170,6 +179,8 @@ pub enum Command {
         reason: String,
         /// Amount to add to the run's budget, in the budget's unit. 0 adds nothing.
         raise_budget: f64,
+        /// Functions go on from their journals, and the tasks that are retried keep their idempotency keys.
+        keep_journal: bool,
     },
     /// Undo a step and all steps that depend on it, then start again with that step.
     RestartFrom {
@@ -393,6 +404,9 @@ pub enum Rejection {
     /// The run has no failed or undone steps to retry.
     #[error("the run is {0:?}: nothing failed and nothing was undone")]
     NothingToRetry(RunStatus),
+    /// A retry can't keep the journals. The text has the reason.
+    #[error("the retry can't go on from the journal: {0}")]
+    JournalNotKept(String),
     /// The run has no completed steps to undo.
     #[error("the run is {0:?}: there is nothing to undo")]
     NothingToCompensate(RunStatus),

@@ -86,6 +86,13 @@ pub enum EventKind {
         /// The new entry.
         entry: Box<crate::JournalEntry>,
     },
+    /// Something has happened to a durable function outside of its journal. Since format 6.
+    FunctionChanged {
+        /// The step of the function.
+        step: StepId,
+        /// What has happened.
+        change: Box<crate::FunctionChange>,
+    },
     /// An attempt ended. The events after it, or `retry_at`, say what follows.
     AttemptEnded {
         /// The step of the attempt.
@@ -218,6 +225,8 @@ pub enum EventKind {
         in_doubt: bool,
         /// The step keeps its child run, because somebody may have repaired it. Since format 4.
         keeps_child: bool,
+        /// The step keeps its journal, its checkpoint and its idempotency key. Since format 6.
+        keeps_journal: bool,
     },
     /// An ended container is reopened, because steps in it run again.
     ScopeReopened {
@@ -381,6 +390,8 @@ pub enum EventKind {
         overrides: bool,
         /// The failure that the repair addresses. If this is set, the head keeps the repair. Since format 4.
         addresses: Option<Box<crate::FailureKey>>,
+        /// The tasks that are retried keep their journals and idempotency keys. Since format 6.
+        keeps_journals: bool,
     },
     /// The run continues after its end, or after it needed attention.
     RunReopened {
@@ -496,6 +507,7 @@ impl Event {
             | EventKind::StepLeased { step, .. }
             | EventKind::StepCheckpointed { step, .. }
             | EventKind::StepJournaled { step, .. }
+            | EventKind::FunctionChanged { step, .. }
             | EventKind::AttemptEnded { step, .. }
             | EventKind::StepWaiting { step, .. }
             | EventKind::StepCancelRequested { step, .. }

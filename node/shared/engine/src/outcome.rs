@@ -1,6 +1,6 @@
 //! The outcomes of an attempt, as its worker or the dispatcher reports them.
 
-use crate::{Failure, Payload, Suspension};
+use crate::{Failure, NextRound, Payload, Suspension};
 
 /// How an attempt ended, with the data of the report.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +17,10 @@ pub enum Outcome {
     Released(Option<Payload>),
     /// The function waits, and a later attempt continues it. Since format 5.
     Suspended(Box<Suspension>),
+    /// The function waits for other code, for this reason. Since format 6.
+    Blocked(Failure),
+    /// The function begins again. Since format 6.
+    Continued(NextRound),
     /// The attempt was asked to stop and did, or its grace period ended.
     Cancelled {
         /// True if the worker is sure that the attempt changed nothing.
@@ -34,6 +38,8 @@ impl Outcome {
             Self::Abandoned(_) => OutcomeKind::Abandoned,
             Self::Released(_) => OutcomeKind::Released,
             Self::Suspended(_) => OutcomeKind::Suspended,
+            Self::Blocked(_) => OutcomeKind::Blocked,
+            Self::Continued(_) => OutcomeKind::Continued,
             Self::Cancelled { .. } => OutcomeKind::Cancelled,
         }
     }
@@ -58,4 +64,8 @@ pub enum OutcomeKind {
     Cancelled,
     /// The function waits.
     Suspended,
+    /// The function waits for other code.
+    Blocked,
+    /// The function begins again.
+    Continued,
 }

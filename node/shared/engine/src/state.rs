@@ -272,6 +272,10 @@ pub struct RunHead {
     pub repairs: Vec<crate::RecordedRepair>,
     /// The values that the run is found by, by name. None is empty. Since format 5.
     pub search: BTreeMap<String, String>,
+    /// Number of functions that wait for other code. Since format 6.
+    pub blocked: u32,
+    /// True if the last repair was a retry that keeps journals and idempotency keys. Since format 6.
+    pub keeps_journals: bool,
 }
 
 /// The entries of a run's steps. They are boxed because a map node has room for eleven entries of
@@ -288,6 +292,8 @@ pub struct StepState {
     pub status: StepStatus,
     /// Rises each time the step is reset to run again.
     pub generation: u32,
+    /// How many of the last generations have kept the idempotency key of the one before. Since format 6.
+    pub kept_generations: u32,
     /// Number of the current or last attempt; 0 before the first.
     pub attempt: u32,
     /// Number of attempts that count against the retry policy. At most `attempt`.
@@ -419,7 +425,7 @@ pub struct Approval {
     pub digest: [u8; 32],
 }
 
-/// A signal that a run received.
+/// A signal that a run received. The default stands for one that the run has forgotten, which has no entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SignalState {
     /// Id that identifies a repeated signal.

@@ -23,6 +23,7 @@ pub fn event(event: &HistoryEvent) -> String {
             let signal = if event.signal.is_empty() { String::new() } else { format!(" for the signal {}", event.signal) };
             format!("{attempt} suspended in {name:?}{signal}{}", due.map(|due| format!(" until {due}")).unwrap_or_default())
         }
+        EventType::AttemptEnded if event.outcome == "continued" => format!("{attempt} continues with a new input"),
         EventType::AttemptEnded => {
             let next = due.map(|due| format!(", next at {due}")).unwrap_or_default();
             format!("{attempt} {}{}{next}", event.outcome, because(why))
@@ -54,6 +55,12 @@ pub fn call(entry: &JournalEntry) -> String {
         JournalKind::Wait if entry.sender.is_empty() => format!("signal {}", entry.signal),
         JournalKind::Wait => format!("signal {} from {}", entry.signal, entry.sender),
         JournalKind::Step | JournalKind::Unspecified => "step".to_owned(),
+        JournalKind::Begin if entry.child.is_empty() => "begin".to_owned(),
+        JournalKind::Begin => format!("start {}", entry.child),
+        JournalKind::Cancel => "cancel".to_owned(),
+        JournalKind::Patch => "patch".to_owned(),
+        JournalKind::Retry => "retry of the run".to_owned(),
+        JournalKind::Stop => "cancellation".to_owned(),
     }
 }
 
@@ -66,6 +73,11 @@ fn recorded(entry: &JournalEntry, why: &str) -> String {
         JournalKind::Wait if entry.child_run_id.is_empty() && why.is_empty() => format!("the time of {name:?} has come"),
         JournalKind::Wait => format!("child run {name:?} {ended}{why}"),
         JournalKind::Step | JournalKind::Unspecified => format!("step {name:?} {ended}{why}"),
+        JournalKind::Begin => format!("began {name:?}"),
+        JournalKind::Cancel => format!("cancelled the child run {name:?}"),
+        JournalKind::Patch => format!("took the new way of the patch {name:?}"),
+        JournalKind::Retry => "goes on from its journal".to_owned(),
+        JournalKind::Stop => "is cancelled, and may tidy up".to_owned(),
     }
 }
 
@@ -74,6 +86,7 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
     let by = event.principal.as_ref().map(|principal| format!(" by {}", principal.subject)).unwrap_or_default();
     let until = due.map(|due| format!(" until {due}")).unwrap_or_default();
     let reason = || because(event.reason.clone());
+    let child = if event.child_run_id.is_empty() { "its run".to_owned() } else { format!("run {}", event.child_run_id) };
     match event.r#type() {
         EventType::ScopeStarted if event.total > 0 => format!("begins with {} items", event.total),
         EventType::ScopeStarted => "begins".to_owned(),
@@ -92,10 +105,10 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
         }
         EventType::ChildRequested if event.child_again => format!("asks whether run {} was repaired", event.child_run_id),
         EventType::ChildRequested => format!("starts run {}", event.child_run_id),
-        EventType::ChildStarted => "its run has started".to_owned(),
-        EventType::ChildCancelRequested => format!("cancels its run{}", reason()),
+        EventType::ChildStarted => format!("{child} has started"),
+        EventType::ChildCancelRequested => format!("cancels {child}{}", reason()),
         EventType::ChildCompensationRequested => format!("requests the compensation of run {}", event.child_run_id),
-        EventType::ChildEnded => format!("its run {}{}", run_status(event.run_status()), because(why)),
+        EventType::ChildEnded => format!("{child} {}{}", run_status(event.run_status()), because(why)),
         EventType::ParentNotified => "its parent was informed".to_owned(),
         EventType::SlotRequested if event.key.is_empty() => "waits while its workflow is paused".to_owned(),
         EventType::SlotRequested => format!("waits for a slot of {}{until}", event.key),
@@ -108,7 +121,8 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
         EventType::AttentionRequested => format!("needs attention: {}{}", event.outcome, because(why)),
         EventType::Repaired => {
             let over = if event.r#override { " (OVERRIDE)" } else { "" };
-            format!("{}{by}{over}{}", event.repair, reason())
+            let journal = if event.keep_journal { " from the journal" } else { "" };
+            format!("{}{journal}{by}{over}{}", event.repair, reason())
         }
         EventType::RunReopened => format!("continues: {}", event.phase),
         EventType::RunMigrated => format!("continues with version {}", event.workflow_version),
@@ -122,6 +136,8 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
         EventType::BudgetRaised => format!("may use {} more{by}{}", amount(event.budget_raised_by), reason()),
         EventType::SearchValuesSet if event.reason.is_empty() => "has new search values".to_owned(),
         EventType::SearchValuesSet => format!("lacks a search value{}", reason()),
+        EventType::StepClosing => format!("ends as {} when its child runs have stopped", event.outcome),
+        EventType::SignalsForgotten => format!("no longer recognises the ids of {} signals of earlier rounds", event.total),
         EventType::RunLate => "is late, and continues".to_owned(),
         EventType::PolicyViolated => violation(&event.violation.clone().unwrap_or_default()),
         _ => String::new(),

@@ -1,10 +1,12 @@
 //! Converts the entries and the state of journals.
 
-use quorus_engine::{EventKind, JournalEntry, JournalState, Millis, StepId, Suspension, Timestamp, WaitTime};
+use quorus_engine::{
+    EventKind, FunctionChild, JournalEntry, JournalState, Millis, OpenWait, OpenWaits, StepId, Suspension, Timestamp, WaitTime,
+};
 use quorus_node_request::wire::SameName;
 use quorus_proto::log::{self, suspension::Time};
 
-use super::{CodecError, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto, status::by_number};
+use super::{CodecError, function::{end_from_proto, end_to_proto}, lifecycle::{child_from_proto, child_to_proto}, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto, status::by_number};
 
 pub(super) fn entry_to_proto(entry: &JournalEntry) -> log::JournalEntry {
     log::JournalEntry {
@@ -21,6 +23,11 @@ pub(super) fn entry_to_proto(entry: &JournalEntry) -> log::JournalEntry {
         signal: entry.signal.clone(),
         sender: entry.sender.clone(),
         child_run_id: entry.child_run_id.clone(),
+        begin: entry.begin,
+        child: entry.child.clone(),
+        signal_id: entry.signal_id.clone(),
+        repairable: entry.repairable,
+        tidies_up: entry.tidies_up,
     }
 }
 
@@ -40,6 +47,11 @@ fn entry_from_proto(proto: Option<log::JournalEntry>) -> Result<JournalEntry, Co
         signal: proto.signal,
         sender: proto.sender,
         child_run_id: proto.child_run_id,
+        begin: proto.begin,
+        child: proto.child,
+        signal_id: proto.signal_id,
+        repairable: proto.repairable,
+        tidies_up: proto.tidies_up,
     })
 }
 
@@ -48,17 +60,24 @@ pub(super) fn journaled_from_proto(event: log::StepJournaled) -> Result<EventKin
     Ok(EventKind::StepJournaled { step: StepId(step.into()), attempt, previous, entry: Box::new(entry_from_proto(entry)?) })
 }
 
+fn wait_to_proto(entry: &JournalEntry, time: Option<WaitTime>, signals: &[String]) -> log::Suspension {
+    let time = time.map(|time| match time {
+        WaitTime::For(duration) => Time::ForMs(duration.0),
+        WaitTime::Until(time) => Time::UntilMs(time.0),
+    });
+    log::Suspension { entry: Some(entry_to_proto(entry)), time, signals: signals.to_vec(), ..log::Suspension::default() }
+}
+
 pub(super) fn suspension_to_proto(wait: &Suspension) -> log::Suspension {
     log::Suspension {
         journal_length: wait.journal_length,
-        entry: Some(entry_to_proto(&wait.entry)),
-        time: wait.time.map(|time| match time {
-            WaitTime::For(duration) => Time::ForMs(duration.0),
-            WaitTime::Until(time) => Time::UntilMs(time.0),
-        }),
-        signals: wait.signals.clone(),
         child: wait.child.clone(),
         child_input: wait.child_input.as_ref().map(payload_to_proto),
+        several: wait.several.as_ref().map(|several| log::OpenWaits {
+            waits: several.waits.iter().map(|wait| wait_to_proto(&wait.entry, wait.time, &wait.signals)).collect(),
+            children: several.children.clone(),
+        }),
+        ..wait_to_proto(&wait.entry, wait.time, &wait.signals)
     }
 }
 
@@ -73,15 +92,63 @@ pub(super) fn suspension_from_proto(proto: log::Suspension) -> Result<Suspension
         signals: proto.signals,
         child: proto.child,
         child_input: proto.child_input.map(payload_from_proto),
+        several: proto.several.map(several_from_proto).transpose()?,
     })
 }
 
+fn several_from_proto(proto: log::OpenWaits) -> Result<OpenWaits, CodecError> {
+    let wait = |wait| suspension_from_proto(wait).map(|Suspension { entry, time, signals, .. }| OpenWait { entry, time, signals });
+    Ok(OpenWaits { waits: proto.waits.into_iter().map(wait).collect::<Result<_, _>>()?, children: proto.children })
+}
+
 pub(super) fn state_to_proto(journal: JournalState) -> log::JournalState {
-    let JournalState { length, bytes, waits, last, attempt, published, wait } = journal;
-    log::JournalState { length, bytes, waits, last, attempt, published, wait: wait.as_ref().map(suspension_to_proto) }
+    let child = |child: &FunctionChild| log::FunctionChild {
+        seq: child.seq,
+        entry: Some(entry_to_proto(&child.entry)),
+        run: child.run.as_ref().map(child_to_proto),
+    };
+    log::JournalState {
+        length: journal.length,
+        bytes: journal.bytes,
+        waits: journal.waits,
+        last: journal.last,
+        attempt: journal.attempt,
+        published: journal.published,
+        wait: journal.wait.as_ref().map(suspension_to_proto),
+        joined_waits: journal.joined_waits,
+        polled: journal.polled,
+        repairable: journal.repairable,
+        blocked: journal.blocked,
+        tidies_up: journal.tidies_up,
+        is_tidying: journal.is_tidying,
+        round: journal.round,
+        input: journal.input.as_ref().map(payload_to_proto),
+        children: journal.children.iter().map(child).collect(),
+        closing: journal.closing.as_ref().map(end_to_proto),
+    }
 }
 
 pub(super) fn state_from_proto(proto: log::JournalState) -> Result<JournalState, CodecError> {
-    let log::JournalState { length, bytes, waits, last, attempt, published, wait } = proto;
-    Ok(JournalState { length, bytes, waits, last, attempt, published, wait: wait.map(suspension_from_proto).transpose()? })
+    let child = |child: log::FunctionChild| {
+        Ok(FunctionChild { seq: child.seq, entry: entry_from_proto(child.entry)?, run: child.run.map(child_from_proto).transpose()? })
+    };
+    Ok(JournalState {
+        length: proto.length,
+        bytes: proto.bytes,
+        waits: proto.waits,
+        last: proto.last,
+        attempt: proto.attempt,
+        published: proto.published,
+        wait: proto.wait.map(suspension_from_proto).transpose()?,
+        joined_waits: proto.joined_waits,
+        polled: proto.polled,
+        repairable: proto.repairable,
+        blocked: proto.blocked,
+        tidies_up: proto.tidies_up,
+        is_tidying: proto.is_tidying,
+        round: proto.round,
+        input: proto.input.map(payload_from_proto),
+        children: proto.children.into_iter().map(child).collect::<Result<_, CodecError>>()?,
+        closing: proto.closing.map(end_from_proto).transpose()?,
+    })
 }

@@ -16,6 +16,7 @@ mod error;
 mod event;
 mod head;
 mod info;
+mod function;
 mod journal;
 mod lifecycle;
 mod named;

@@ -1,6 +1,6 @@
 //! Converts the outcomes of attempts.
 
-use quorus_engine::Outcome;
+use quorus_engine::{NextRound, Outcome};
 use quorus_proto::log::{self, outcome};
 
 use super::{CodecError, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto};
@@ -15,6 +15,11 @@ pub(super) fn outcome_to_proto(value: &Outcome) -> log::Outcome {
             outcome::Kind::Released(outcome::Released { checkpoint: checkpoint.as_ref().map(payload_to_proto) })
         }
         Outcome::Suspended(wait) => outcome::Kind::Suspended(Box::new(super::journal::suspension_to_proto(wait))),
+        Outcome::Blocked(failure) => outcome::Kind::Blocked(failure_to_proto(failure)),
+        Outcome::Continued(NextRound { input, repairable, tidies_up }) => {
+            let input = input.as_ref().map(payload_to_proto);
+            outcome::Kind::Continued(log::NextRound { input, repairable: *repairable, tidies_up: *tidies_up })
+        }
         Outcome::Cancelled { nothing_done } => outcome::Kind::Cancelled(outcome::Stopped { nothing_done: *nothing_done }),
     };
     log::Outcome { kind: Some(kind) }
@@ -28,6 +33,10 @@ pub(super) fn outcome_from_proto(proto: log::Outcome) -> Result<Outcome, CodecEr
         outcome::Kind::Abandoned(abandoned) => Outcome::Abandoned(abandoned.reason),
         outcome::Kind::Released(released) => Outcome::Released(released.checkpoint.map(payload_from_proto)),
         outcome::Kind::Suspended(wait) => Outcome::Suspended(Box::new(super::journal::suspension_from_proto(*wait)?)),
+        outcome::Kind::Blocked(failure) => Outcome::Blocked(failure_from_proto(failure)),
+        outcome::Kind::Continued(log::NextRound { input, repairable, tidies_up }) => {
+            Outcome::Continued(NextRound { input: input.map(payload_from_proto), repairable, tidies_up })
+        }
         outcome::Kind::Cancelled(stopped) => Outcome::Cancelled { nothing_done: stopped.nothing_done },
     })
 }

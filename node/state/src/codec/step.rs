@@ -82,6 +82,7 @@ fn to_proto(step: StepState, values: StepValues) -> log::StepState {
         pool: step.pool,
         pool_preemptions: step.pool_preemptions,
         restores: step.restores,
+        kept_generations: step.kept_generations,
         usage: step.usage.as_deref().map(step_usage_to_proto),
         journal: step.journal.map(|journal| Box::new(super::journal::state_to_proto(*journal))),
         input_value,
@@ -139,6 +140,7 @@ pub fn decode_step(bytes: Bytes) -> Result<(StepState, StepValues), CodecError> 
         pool: proto.pool,
         pool_preemptions: proto.pool_preemptions,
         restores: proto.restores,
+        kept_generations: proto.kept_generations,
         usage: proto.usage.map(step_usage_from_proto).map(Box::new),
         journal: proto.journal.map(|journal| super::journal::state_from_proto(*journal)).transpose()?.map(Box::new),
     };

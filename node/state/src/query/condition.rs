@@ -31,6 +31,8 @@ pub struct RunRow {
     pub parent: String,
     /// True if the run became late, whether or not it has ended.
     pub late: bool,
+    /// True while a function of the run waits for other code.
+    pub blocked: bool,
     /// True if somebody repaired the run.
     pub repaired: bool,
     /// True while a used-up budget holds the run.
@@ -137,6 +139,8 @@ pub enum Condition {
     },
     /// The run became late, whether or not it has ended (`true`), or did not (`false`).
     Late(bool),
+    /// A function of the run waits for other code, or none does.
+    Blocked(bool),
     /// Somebody repaired the run (`true`), or nobody did (`false`).
     Repaired(bool),
     /// A used-up budget holds the run (`true`), or none does (`false`).
@@ -201,6 +205,7 @@ impl Condition {
             }
             Self::Status { negated, any } => any.contains(&row.status) != *negated,
             Self::Late(late) => row.late == *late,
+            Self::Blocked(blocked) => row.blocked == *blocked,
             Self::Repaired(repaired) => row.repaired == *repaired,
             Self::OverBudget(over) => row.over_budget == *over,
             Self::Version(comparison, version) => comparison.holds(row.version, *version),

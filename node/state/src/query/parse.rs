@@ -6,6 +6,7 @@
 //!            | ["!"] ("label." | "search.") NAME               has the label or the search value, whatever it is
 //!            | "status" ("=" | "!=") name { "," name }         running, failed, needs_attention, ...; open, ended
 //!            | "late" ("=" | "!=") ("true" | "false")             was not done when it was expected to be
+//!            | "blocked" ("=" | "!=") ("true" | "false")          a function waits for other code
 //!            | "repaired" ("=" | "!=") ("true" | "false")
 //!            | "over_budget" ("=" | "!=") ("true" | "false")
 //!            | "uid" ("=" | "!=") uid { "," uid }                32 hexadecimal digits each
@@ -32,7 +33,7 @@ const CONDITIONS_MAX: usize = 64;
 const VALUES_MAX: usize = 1_000;
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// All fields, for error messages.
-const FIELDS: [&str; 15] = [
+const FIELDS: [&str; 16] = [
     "id",
     "workflow",
     "version",
@@ -42,6 +43,7 @@ const FIELDS: [&str; 15] = [
     "started",
     "ended",
     "late",
+    "blocked",
     "parent",
     "error",
     "dry_run",
@@ -132,6 +134,7 @@ impl Reader<'_> {
                 }
                 Ok(Condition::Status { negated, any })
             }
+            "blocked" => Ok(Condition::Blocked(self.flag(comparison, operator_at, "blocked")?)),
             "late" => Ok(Condition::Late(self.flag(comparison, operator_at, "late")?)),
             "repaired" => Ok(Condition::Repaired(self.flag(comparison, operator_at, "repaired")?)),
             "over_budget" => Ok(Condition::OverBudget(self.flag(comparison, operator_at, "over_budget")?)),

@@ -42,6 +42,7 @@ impl fmt::Display for Condition {
                 let names: Vec<String> = any.iter().map(|status| status_name(*status)).collect();
                 write!(f, "status{}{}", equals(*negated), names.join(","))
             }
+            Self::Blocked(blocked) => write!(f, "blocked={blocked}"),
             Self::Late(late) => write!(f, "late={late}"),
             Self::Repaired(repaired) => write!(f, "repaired={repaired}"),
             Self::OverBudget(over) => write!(f, "over_budget={over}"),

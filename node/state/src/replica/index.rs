@@ -152,6 +152,7 @@ pub(super) struct ChangingListFields {
     /// The version of the workflow that the run migrated to; `None` if it never migrated.
     version: Option<u64>,
     late: bool,
+    blocked: bool,
     repaired: bool,
     over_budget: bool,
     search: BTreeMap<String, String>,
@@ -200,6 +201,7 @@ impl ChangingListFields {
             error_type,
             version,
             late: head.late_since.is_some(),
+            blocked: head.blocked > 0,
             repaired: !head.repairs.is_empty(),
             over_budget: list::is_over_budget(head),
             search: head.search.clone(),
@@ -222,7 +224,7 @@ impl ChangingListFields {
         let uid = listing.row.uid;
         let key = |source: ListIndex<'_>| source.key(group, &listing.namespace, started_at, uid);
         match after {
-            Some(Self { status, ended_at, error_type, version, late, repaired, over_budget, search, errors, indexed }) => {
+            Some(Self { status, ended_at, error_type, version, late, blocked, repaired, over_budget, search, errors, indexed }) => {
                 let (error_type, version) = (error_type.clone(), version.unwrap_or(listing.row.version));
                 let row = RunRow {
                     status: *status,
@@ -230,6 +232,7 @@ impl ChangingListFields {
                     error_type,
                     version,
                     late: *late,
+                    blocked: *blocked,
                     repaired: *repaired,
                     over_budget: *over_budget,
                     search: search.clone(),

@@ -179,7 +179,12 @@ impl CachedRun {
         let had_open = self.stored.notes.steps_open.is_some_and(|open| open > 0);
         let mut open = self.steps_open(store, batch)?;
         for (key, state) in std::mem::take(&mut self.signals) {
-            batch.put(Table::State, signal::key(group, self.uid, &key), codec::encode_signal(&state));
+            let key = signal::key(group, self.uid, &key);
+            if state == SignalState::default() {
+                batch.delete(Table::State, key);
+            } else {
+                batch.put(Table::State, key, codec::encode_signal(&state));
+            }
         }
         let adds_timer = |id: &StepId| self.steps.get(id).is_some_and(|step| step.stored.adds_timer(StepIndex::of(id, &step.state)));
         let entries = self.entries(store, self.touched.iter().any(adds_timer))?;
@@ -325,10 +330,11 @@ pub(super) fn write_info(group: GroupId, run: &RunInfo, decision: &log::RunBatch
 fn detach(step: &mut StepState) -> bool {
     let details = step.failure.as_mut().and_then(|failure| failure.details.as_mut());
     let of_scope = step.scope.as_mut().and_then(|scope| scope.failure.as_mut()).and_then(|failure| failure.details.as_mut());
-    if step.journal.as_ref().is_some_and(|journal| journal.wait.is_some()) {
+    if step.journal.as_ref().is_some_and(|journal| journal.wait.is_some() || !journal.children.is_empty()) {
         return false;
     }
-    let payloads = [step.input.as_mut(), step.checkpoint.as_mut(), step.output.as_mut(), details, of_scope];
+    let of_round = step.journal.as_mut().and_then(|journal| journal.input.as_mut());
+    let payloads = [step.input.as_mut(), step.checkpoint.as_mut(), step.output.as_mut(), details, of_scope, of_round];
     let mut bytes = 0;
     for payload in payloads.into_iter().flatten() {
         bytes += payload.data.len();

@@ -155,9 +155,14 @@ pub(super) fn carry_out(
             SystemAnswer::Committed { answers: Some(answers), revision: at.index }
         }
         SystemCommand::SetStrictRules(command) => set_strict_rules(overlay, at, command.strict, pending)?,
-        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal } => {
+        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal, keep_latest } => {
             let reason = origin.filter(|_| at.format >= Format::V4).map_or("", |origin| origin.reason.as_str());
+            let kept = if keep_latest { workflow::get(&*overlay, &namespace, &name, 0)? } else { None };
             let applied = apply_workflow(overlay, at, (&namespace, &name), workflow, digest, principal, reason)?;
+            if let Some(kept) = kept {
+                let reason = format!("the same as version {}, because version {} is only for starts that name it", kept.version, applied.version);
+                apply_workflow(overlay, at, (&namespace, &name), kept.workflow, kept.digest, kept.applied_by, &reason)?;
+            }
             SystemAnswer::WorkflowApplied(applied)
         }
         SystemCommand::DeleteWorkflow { namespace, name, principal: _ } => {

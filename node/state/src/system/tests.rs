@@ -73,6 +73,7 @@ fn apply(name: &str, content: &'static str) -> SystemCommand {
         workflow: Bytes::from_static(content.as_bytes()),
         digest,
         principal: principal(),
+        keep_latest: false,
     }
 }
 

@@ -217,7 +217,7 @@ impl Attempt {
                 details: failure.details.map(|details| self.secrets.mask_payload(details)),
                 ..failure
             }),
-            Ending::Suspended(wait) => Ending::Suspended(wait),
+            of_function @ (Ending::Suspended(_) | Ending::Blocked(_) | Ending::Continued(_)) => of_function,
             Ending::Released(released) => Ending::Released(v1::TaskReleased {
                 checkpoint: released.checkpoint.map(|checkpoint| self.secrets.mask_payload(checkpoint)),
             }),

@@ -195,6 +195,7 @@ impl BuiltinWorker {
             | Message::Alive(_)
             | Message::CheckpointRefused(_)
             | Message::TaskPart(_)
+            | Message::Journal(_)
             | Message::Batch(_)
             | Message::BetterNode(_) => Vec::new(),
         };

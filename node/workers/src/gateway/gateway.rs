@@ -291,6 +291,7 @@ impl Gateway {
             Message::Outcome(reported) => self.write_all(registry.reported(reported)),
             Message::Cancel(cancel) => registry.cancel(cancel),
             Message::Refused(refused) => registry.refused(refused),
+            Message::Answered(answered) => registry.answered(answered),
             Message::Returned(returned) => registry.returned(node, returned),
             Message::Demand(demand) => registry.demanded(node, demand),
             Message::Leading(leading) => {

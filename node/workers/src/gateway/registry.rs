@@ -378,6 +378,15 @@ impl WorkerRegistry {
         }
     }
 
+    /// Forwards a leader's answer to a poll, if the worker can take it. Otherwise the function gets the entries with its next attempt.
+    pub fn answered(&self, answered: peer::AnsweredPoll) {
+        if let Some((session, answer)) = self.sessions.get(&answered.session).zip(answered.answer)
+            && task::fits(&answer, session.register.max_message_bytes)
+        {
+            send(&session.worker, work_response::Message::Journal(answer));
+        }
+    }
+
     /// Forwards a leader's refusal of a checkpoint.
     pub fn refused(&self, refused: peer::RefusedCheckpoint) {
         if let Some((session, refusal)) = self.sessions.get(&refused.session).zip(refused.refusal) {

@@ -59,6 +59,15 @@ pub(super) fn outcome(outcome: v1::TaskOutcome) -> (v1::TaskOutcome, Option<v1::
                 Ending::Failed(v1::Failure { r#type: kind, message, non_retryable: true, ..v1::Failure::default() })
             }
         },
+        Ending::Blocked(failure) => Ending::Blocked(reported(failure)),
+        Ending::Continued(next) => match next.input.iter().try_for_each(check) {
+            Ok(()) => Ending::Continued(next),
+            Err(fault) => {
+                let (kind, message) = (failure_type::INVALID_WAIT.to_owned(), format!("the input of the next round {fault}"));
+                let failure = v1::Failure { r#type: kind, message, non_retryable: true, ..v1::Failure::default() };
+                if next.repairable { Ending::Blocked(failure) } else { Ending::Failed(failure) }
+            }
+        },
         Ending::Cancelled(cancelled) => Ending::Cancelled(cancelled),
     });
     (v1::TaskOutcome { lease, result, usage }, refused)
@@ -96,15 +105,21 @@ pub(super) fn heartbeat(heartbeat: &mut v1::Heartbeat) -> Vec<v1::CheckpointRefu
 
 /// Checks the entries of an append, and makes their failures fit for storage.
 fn check_append(append: &mut v1::JournalAppend, has_checkpoint: bool) -> Result<(), String> {
+    use v1::JournalKind::{Begin, Cancel, Patch, Publish, Step};
+
     /// The 3 MiB that the API promises, and room for a library that counts a little differently.
     const BYTES_MAX: usize = 4 * 1024 * 1024;
     if has_checkpoint {
         return Err("a checkpoint and entries of the journal can't be stored together".to_owned());
     }
+    if append.poll.is_some() && !append.entries.is_empty() {
+        return Err("an append has entries or a poll, but not both".to_owned());
+    }
+    append.poll.iter().try_for_each(check_waits)?;
     for entry in &mut append.entries {
         check_call(entry)?;
-        if !matches!(entry.kind(), v1::JournalKind::Step | v1::JournalKind::Publish) {
-            return Err(format!("the entry `{}` is neither a step nor a published value", entry.name));
+        if !matches!(entry.kind(), Step | Publish | Begin | Cancel | Patch) {
+            return Err(format!("the entry `{}` is of a kind that workers don't write", entry.name));
         }
         entry.value.iter().try_for_each(check).map_err(|fault| format!("the value of `{}` {fault}", entry.name))?;
         entry.failure = entry.failure.take().map(reported);
@@ -117,15 +132,34 @@ fn check_wait(wait: &v1::TaskSuspended) -> Result<(), String> {
     if let Some(v1::task_suspended::Time::Until(time)) = &wait.time {
         check_time(time)?;
     }
-    if let Some(name) = wait.signals.iter().chain(Some(&wait.child).filter(|child| !child.is_empty())).find(|name| !is_name(name)) {
-        let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
-        return Err(format!("{shown:?} is no name of a signal or a workflow: use letters, digits, `.`, `_` and `-`"));
-    }
+    wait.waits.iter().try_for_each(check_waits)?;
+    wait.signals.iter().chain(Some(&wait.child).filter(|child| !child.is_empty())).try_for_each(|name| check_name(name))?;
     wait.child_input.iter().try_for_each(check).map_err(|fault| format!("the input of the child run {fault}"))
+}
+
+fn check_waits(several: &v1::JournalWaits) -> Result<(), String> {
+    several.waits.iter().try_for_each(|wait| {
+        wait.entry.iter().try_for_each(check_call)?;
+        if let Some(v1::journal_wait::Time::Until(time)) = &wait.time {
+            check_time(time)?;
+        }
+        wait.signals.iter().try_for_each(|name| check_name(name))
+    })
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if is_name(name) {
+        return Ok(());
+    }
+    let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
+    Err(format!("{shown:?} is no name of a signal or a workflow: use letters, digits, `.`, `_` and `-`"))
 }
 
 fn check_call(entry: &v1::JournalEntry) -> Result<(), String> {
     const FINGERPRINT_BYTES_MAX: usize = 32;
+    if !entry.child.is_empty() {
+        check_name(&entry.child)?;
+    }
     if entry.name.len().max(entry.undo.len()) > NAME_CHARS_MAX {
         return Err(format!("the name of a call, and that of its undo, has at most {NAME_CHARS_MAX} bytes"));
     }

@@ -244,7 +244,9 @@ fn waits_for(step: &StepState, due: String) -> String {
             if approval.description.is_empty() { String::new() } else { format!(": {}", text::brief(&approval.description, VALUE_MAX)) };
         return format!("{}{question}", approvals(approval));
     }
+    let children = step.journal.as_ref().map_or(0, |journal| journal.children_count);
     match (&step.child, step.signal.as_str()) {
+        (None, "") if children > 0 => format!("{} {due}", text::plural(children as usize, "child run")).trim_end().to_owned(),
         (Some(child), _) if child.status() == RunStatus::Unspecified => {
             format!("child {} has not started; it may wait for a quota", child.run_id)
         }

@@ -214,11 +214,12 @@ async fn history(client: &Client, run: &RunName) -> Result<Vec<Event>, Error> {
 /// False for events that only tell how the engine works, or that the next event repeats.
 fn matters(event: &v1::HistoryEvent) -> bool {
     match event.r#type() {
-        EventType::AttemptEnded => !matches!(OutcomeKind::from_name(&event.outcome), Some(OutcomeKind::Succeeded | OutcomeKind::Suspended)),
+        EventType::AttemptEnded => !matches!(OutcomeKind::from_name(&event.outcome), Some(OutcomeKind::Succeeded | OutcomeKind::Suspended | OutcomeKind::Continued)),
         EventType::PhaseChanged => event.step.is_empty(),
         EventType::StepQueued
         | EventType::StepCheckpointed
         | EventType::StepJournaled
+        | EventType::SignalsForgotten
         | EventType::SearchValuesSet
         | EventType::UsageReported
         | EventType::ChildStarted
@@ -238,12 +239,12 @@ fn children(events: &[Event]) -> Vec<(RunName, bool)> {
     let mut ends: BTreeMap<RunName, Option<bool>> = BTreeMap::new();
     let mut of_step: BTreeMap<&str, RunName> = BTreeMap::new();
     for Event { event, .. } in events {
+        let child = RunName { id: event.child_run_id.clone(), uid: event.child_run_uid.clone() };
         if event.r#type() == EventType::ChildRequested {
-            let child = RunName { id: event.child_run_id.clone(), uid: event.child_run_uid.clone() };
             ends.entry(child.clone()).or_default();
             of_step.insert(&event.step, child);
         } else if event.r#type() == EventType::ChildEnded
-            && let Some(end) = of_step.get(event.step.as_str()).and_then(|child| ends.get_mut(child))
+            && let Some(end) = ends.get_mut(of_step.get(event.step.as_str()).filter(|_| child.uid.is_empty()).unwrap_or(&child))
         {
             *end = Some(end.unwrap_or(true) && event.run_status() == RunStatus::Succeeded);
         }

@@ -76,7 +76,7 @@ const FILTER: Parameter = parameter(
     "filter",
     Form::Text,
     "Conditions that a run must all meet, for example `workflow=release status=failed,needs_attention label.team=payments started>2h`. \
-     `started>2h` means within the last two hours. Others: status=open, id=release-*, error=TYPE, parent=RUN, late=true, repaired=true, ended<2026-11-24. \
+     `started>2h` means within the last two hours. Others: status=open, id=release-*, error=TYPE, parent=RUN, late=true, blocked=true, repaired=true, ended<2026-11-24. \
      A word without a field is searched in ids, workflows, labels and errors.",
 );
 const COUNT: Parameter = parameter("count", Form::Flag, "Only count the runs, by status. Not together with `limit`.");

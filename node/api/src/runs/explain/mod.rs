@@ -2,6 +2,7 @@
 //! run that failed or was stopped: why, and what its rollback has undone.
 
 mod overdue;
+mod functions;
 mod whole_run;
 
 use quorus_engine::{KindName, Millis, Suspension};
@@ -183,6 +184,10 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
     if let Some(wait) = state.suspension() {
         return (suspended(plan, run, id, state, wait, held), wait.entry.started_at);
     }
+    // A task in its queue may lack a worker, which matters more.
+    if let Some(what) = functions::blocked(run, state).filter(|_| state.status == StepStatus::BackingOff).or_else(|| functions::closing(state)) {
+        return (format!("{held}{what}"), state.started_at);
+    }
     match state.status {
         StepStatus::Queued => {
             let what = match flow.paused_queues.get(&state.queue) {
@@ -243,6 +248,7 @@ fn withheld(run: &LoadedRun, id: &StepId) -> String {
 fn suspended(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState, wait: &Suspension, held: &str) -> String {
     let signals = wait.signals.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(" or ");
     let what = match state.status {
+        _ if let Some(what) = functions::several(state, wait, held) => what,
         StepStatus::Running => inside(plan, run, id, state),
         StepStatus::Awaiting if state.due.is_some() => format!("a signal {signals}, or its timeout"),
         StepStatus::Awaiting => format!("a signal {signals}"),

@@ -13,7 +13,7 @@ use quorus_raft::GroupId;
 use quorus_text::{Reason, named, namespace_option, newer_version};
 use tonic::Status;
 
-use super::with_reason;
+use super::{functions, with_reason};
 use crate::runs::{measured, rollback, violations};
 
 /// Maximum number of failed steps that are named as causes. The others are only counted; clients
@@ -67,6 +67,7 @@ pub(super) fn reasons(
         let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
         reasons.extend(latest.and_then(|latest| newer_version(summary, latest.version)));
     }
+    reasons.extend(functions::retries(context, shard, run)?);
     reasons.extend(violations::lines(context, &context.store(shard), run)?);
     Ok(reasons)
 }

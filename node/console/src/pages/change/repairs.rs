@@ -128,8 +128,9 @@ impl Subject<'_> {
         let possible = self.repairs.possible;
         let is_rare = |offer: Offer, is_rare: bool| Offer { is_rare, ..offer };
         let offers = [
-            (is_open && (run.paused || is_out_of_budget)).then(|| self.resume()),
-            possible.retry.then(|| self.retry()),
+            (is_open && (run.paused || is_out_of_budget || run.blocked)).then(|| self.resume()),
+            possible.keep_journal.then(|| self.retry_from_journal()),
+            possible.retry.then(|| is_rare(self.retry(), possible.keep_journal)),
             (is_active && !run.paused).then(|| self.pause()),
             (is_real && latest > 0).then(|| is_rare(self.start_again(), is_open)),
             (is_real && is_open).then(|| self.signal(None)).flatten().map(|offer| is_rare(offer, true)),
@@ -188,7 +189,8 @@ impl Subject<'_> {
     }
 
     fn resume(&self) -> Offer {
-        self.with_budget(self.offer(Change::Resume, ""), true)
+        let offer = self.with_budget(self.offer(Change::Resume, ""), true);
+        if self.run.blocked && !self.run.paused { Offer { about: "try the blocked functions again now", ..offer } } else { offer }
     }
 
     /// Adds the field that raises the budget, if the run has one.
@@ -206,7 +208,22 @@ impl Subject<'_> {
             let effects = lines(&[(Tone::Undone, "Undone now", &stuck), (Tone::Pending, "Still to undo", &rest)]);
             return Offer { about: "try the compensation that failed again", effects, ..offer };
         }
-        Offer { effects: self.continuation(&self.effects.continuation(None)), ..offer }
+        let stopped = self.run.steps.iter().filter(|step| matches!(step.status(), StepStatus::Failed | StepStatus::Cancelled));
+        let entries: u32 = stopped.filter_map(|step| Some(step.journal.as_ref()?.length)).sum();
+        let effects = html! {
+            (self.continuation(&self.effects.continuation(None)))
+            @if entries > 0 { (note(&format!("Functions repeat all recorded calls, with new idempotency keys. Entries in their journals: {entries}."))) }
+        };
+        Offer { effects, ..offer }
+    }
+
+    fn retry_from_journal(&self) -> Offer {
+        let offer = self.with_budget(self.offer(Change::Retry, " --keep-journal"), false).labelled("Retry from journal");
+        let effects = html! {
+            (self.continuation(&self.effects.continuation(None)))
+            (note("Functions repeat no recorded call, and the steps keep their idempotency keys."))
+        };
+        Offer { about: "go on after the last recorded call", effects, fields: vec![("keep_journal", "yes".to_owned())], ..offer }
     }
 
     fn restart(&self, step: &StepState) -> Offer {
@@ -388,7 +405,7 @@ mod tests {
     }
 
     const ALL: v1::PossibleRepairs =
-        v1::PossibleRepairs { retry: true, compensate: true, restart: true, skip: true, skip_compensation: true };
+        v1::PossibleRepairs { retry: true, compensate: true, restart: true, skip: true, skip_compensation: true, keep_journal: false };
 
     #[test]
     fn only_changes_that_suit_the_status_are_offered() {

@@ -60,6 +60,7 @@ struct Answers {
     attention: Result<v1::ListRunsResponse, Status>,
     held: Result<v1::CountRunsResponse, Status>,
     over_budget: Result<v1::ListRunsResponse, Status>,
+    blocked: Result<v1::ListRunsResponse, Status>,
     needs: Result<Vec<Needs>, Status>,
     /// What running runs wait for. Empty if the visitor may see the queues.
     running: Waits,
@@ -145,10 +146,11 @@ async fn read(
     let denied = cluster.as_ref().err().filter(|status| status.code() == Code::PermissionDenied);
     let may_see_cluster = || denied.cloned().map_or(Ok(()), Err);
     let (mut queues, mut limits) = (api.queues(), api.limits());
-    let (attention, held, over_budget, needs, queues, limits, open, rated, latest) = tokio::join!(
+    let (attention, held, over_budget, blocked, needs, queues, limits, open, rated, latest) = tokio::join!(
         list(ALL_NAMESPACES, "status=needs_attention", LISTED as u32, false),
         count(ALL_NAMESPACES, "status=needs_attention"),
         list(ALL_NAMESPACES, subjects::OVER_BUDGET, ASKED, false),
+        list(ALL_NAMESPACES, subjects::BLOCKED, ASKED, false),
         async {
             let reads: Vec<_> = namespaces?.into_iter().map(|name| Box::pin(Needs::read(visitor, name, deadline))).collect();
             Ok::<_, Status>(across::all(reads).await)
@@ -181,6 +183,7 @@ async fn read(
         attention,
         held,
         over_budget,
+        blocked,
         needs,
         running,
         has_unasked,
@@ -232,6 +235,7 @@ fn body(params: &Params, answers: &Answers) -> Markup {
     let mut subjects: Vec<Subject> = answers.cluster.iter().map(|answer| subjects::ill_cluster(params, answer)).collect();
     subjects.extend(answers.queues.iter().map(|answer| subjects::unserved_queues(params, answer)));
     subjects.extend(answers.limits.iter().map(|answer| subjects::open_breakers(params, answer)));
+    subjects.extend(answers.blocked.iter().map(|answer| subjects::blocked(params, &answer.runs)));
     subjects.extend(answers.over_budget.iter().map(|answer| subjects::over_budget(params, &answer.runs)));
     subjects.extend([
         subjects::unserved_runs(params, &answers.running),
@@ -314,6 +318,8 @@ fn refused(answers: &Answers) -> Vec<&Status> {
         answers.attention.as_ref().err(),
         answers.held.as_ref().err(),
         answers.over_budget.as_ref().err(),
+        // Nodes of an earlier release don't know the filter, and have no such runs.
+        answers.blocked.as_ref().err().filter(|status| status.code() != Code::InvalidArgument),
         answers.needs.as_ref().err(),
         answers.queues.as_ref().err(),
         answers.cluster.as_ref().err(),
@@ -335,6 +341,7 @@ fn cut(answers: &Answers) -> Vec<&'static str> {
     let subjects = [
         ("the last runs of workflows", any(|needs| needs.last.is_cut)),
         ("running runs", answers.has_unasked || answers.running.is_incomplete),
+        ("blocked functions", answers.blocked.as_ref().is_ok_and(|answer| !answer.next_page_token.is_empty())),
         ("budgets of runs", answers.over_budget.as_ref().is_ok_and(|answer| !answer.next_page_token.is_empty())),
         ("approvals", any(|needs| needs.approvals.as_ref().is_ok_and(|answer| !answer.next_page_token.is_empty()))),
         ("dead letters", any(|needs| needs.letters.as_ref().is_ok_and(|answer| !answer.next_page_token.is_empty()))),
@@ -376,6 +383,7 @@ mod tests {
             attention: Ok(v1::ListRunsResponse::default()),
             held: Ok(v1::CountRunsResponse::default()),
             over_budget: Ok(v1::ListRunsResponse::default()),
+            blocked: Ok(v1::ListRunsResponse::default()),
             needs: Ok(vec![needs]),
             open: Ok(v1::CountRunsResponse::default()),
             queues: Ok(v1::ListQueuesResponse::default()),

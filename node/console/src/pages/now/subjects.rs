@@ -25,6 +25,7 @@ const NAMED_MAX: usize = 100;
 
 /// The filter for the runs that their budget holds. With the status, only open runs are read.
 pub(super) const OVER_BUDGET: &str = "status=open over_budget=true";
+pub(super) const BLOCKED: &str = "status=open blocked=true";
 
 /// A subject of the page: its title, and a row for each thing that needs a person.
 pub(super) struct Subject {
@@ -198,6 +199,22 @@ pub(super) fn over_budget(params: &Params, runs: &[v1::Run]) -> Subject {
         address: to_all(params, &runs).with("filter", OVER_BUDGET).link("runs"),
         title: "Runs whose budget is used up",
         headers: &["Run", "Workflow", "Used"],
+        rows: runs.iter().map(row).collect(),
+    }
+}
+
+pub(super) fn blocked(params: &Params, runs: &[v1::Run]) -> Subject {
+    let runs: Vec<_> = runs.iter().map(|run| (across::of_row(params, &run.namespace), run)).collect();
+    let row = |(own, run): &(Params, &v1::Run)| {
+        let link = html! { (across::tag(params, own)) a href=(own.to_run(&run.run_id, &run.run_uid).link("run")) { (run.run_id) } };
+        vec![link, plain(&run.workflow)]
+    };
+    Subject {
+        id: "blocked",
+        tone: Tone::Bad,
+        address: to_all(params, &runs).with("filter", BLOCKED).link("runs"),
+        title: "Functions that wait for other code",
+        headers: &["Run", "Workflow"],
         rows: runs.iter().map(row).collect(),
     }
 }

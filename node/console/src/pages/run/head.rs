@@ -68,6 +68,7 @@ fn facts(params: &Params, run: &v1::Run, family: &Family) -> Vec<Markup> {
         html! { @if run.ended_at.is_some() { "took " (duration(run.started_at.as_ref(), run.ended_at.as_ref())) } },
         html! { @if run.ended_at.is_none() { "steps: " (text::steps_ended(run)) } },
         html! {
+            @if run.blocked { span class="unsure" { "a function waits for other code" } }
             @if run.late_since.is_some() { span class="unsure" { "became late " (when(run.late_since.as_ref())) } }
             @else if run.expected_by.is_some() && run.ended_at.is_none() { "due " (when(run.expected_by.as_ref())) }
         },

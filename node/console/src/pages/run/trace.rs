@@ -120,7 +120,7 @@ fn apply(step: &mut StepState, event: &HistoryEvent) {
         EventType::ScopeStarted if event.total > 0 => "for_each".clone_into(&mut step.kind),
         EventType::PhaseChanged => step.scope = Some(v1::ScopeCounts { phase: event.phase.clone(), ..v1::ScopeCounts::default() }),
         EventType::ScopeRetried | EventType::ScopeReopened => step.scope = None,
-        EventType::ChildRequested => {
+        EventType::ChildRequested if event.journal.is_none() => {
             let (run_id, run_uid) = (event.child_run_id.clone(), event.child_run_uid.clone());
             step.child = Some(v1::ChildState { run_id, run_uid, ..v1::ChildState::default() });
         }

@@ -29,7 +29,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("ended<2026-11-24", "ended before this day"),
     ("error=ExitCode", "failed with this type of failure"),
     ("parent=release-7", "children of this run; parent=\"\" leaves out all children"),
-    ("late=true", "became late; also dry_run and repaired"),
+    ("late=true", "became late; also blocked, dry_run and repaired"),
 ];
 
 /// A value in a filter.

@@ -181,6 +181,7 @@ fn progress(run: &v1::Run, waits: &Waits) -> Progress {
         (run.failed_items > 0, Tone::Bad, failed_items.as_str()),
         (run.dry_run, Tone::Quiet, "dry run"),
         (run.paused, Tone::Paused, "paused"),
+        (run.blocked, Tone::Bad, "blocked"),
         (run.late_since.is_some(), Tone::Unsure, "late"),
         (run.ended_at.is_none() && run.budget.as_ref().is_some_and(|budget| budget.exceeded), Tone::Unsure, "over budget"),
         (run.repaired, Tone::Quiet, "repaired"),

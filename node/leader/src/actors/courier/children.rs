@@ -6,15 +6,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::StreamExt as _;
 use parking_lot::Mutex;
-use quorus_engine::{Ancestry, ChildState, Command, Millis, Owed, Principal, RunInfo, RunStatus, RunUid, StepId, StepState};
+use quorus_engine::{Ancestry, ChildState, Command, EventKind, FunctionChild, Millis, Owed, Payload, Principal, RunInfo, RunStatus, RunUid, StepId, StepState};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::wire::{from_proto, to_proto};
 use quorus_node_request::{
     labels,
     wire::errors::{self, reason},
 };
-use quorus_node_state::{codec::uid_to_proto, store::digest};
+use quorus_node_state::{codec::uid_to_proto, store::{StoreError, digest}};
 use quorus_proto::{peer, v1};
 use tokio::sync::RwLock;
 use tonic::Status;
@@ -25,7 +26,9 @@ use crate::actors::OutboxEntry;
 /// From this depth on, the start of a child run asks whether the highest run above it is stopped. Most workflows are not
 /// that deep, and so need no further request.
 const DEEP: u32 = 4;
-/// How long such a start waits for the answer. The shard of the highest run may have no leader.
+/// How many deliveries to the child runs of one function are under way at a time.
+const AT_ONCE: usize = 16;
+/// How long the start of a deep child run waits for the answer. The shard of the highest run may have no leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How long such a start waits for its cancellation. None may come, for example if a run in between is past a point of
 /// no return. The next scan of the outbox then delivers the start.
@@ -44,21 +47,40 @@ impl ChildStarts {
 }
 
 impl DeliveryContext {
-    /// Delivers what a step owes to its child run.
+    /// Delivers what a step owes to its child runs.
     pub(super) async fn deliver_step(&self, entry: &OutboxEntry, step: &StepId) -> Result<DeliveryStatus, DeliveryError> {
         let Some((info, state)) = self.owing_step(entry.uid, step)? else {
             return Ok(DeliveryStatus::Done);
         };
-        let Some((owed, child)) = state.owes().zip(state.child.as_deref()) else { return Ok(DeliveryStatus::Done) };
+        let deliveries: Vec<_> = state.owed().map(|owed| self.deliver_to_child(entry, step, &info, &state, owed)).collect();
+        // No delivery is dropped halfway if another one fails.
+        let results: Vec<_> = futures::stream::iter(deliveries).buffer_unordered(AT_ONCE).collect().await;
+        let statuses = results.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let soonest_again = [DeliveryStatus::Failed, DeliveryStatus::NoRoom, DeliveryStatus::Waits];
+        Ok(soonest_again.into_iter().find(|status| statuses.contains(status)).unwrap_or(DeliveryStatus::Done))
+    }
+
+    async fn deliver_to_child(
+        &self,
+        entry: &OutboxEntry,
+        step: &StepId,
+        info: &RunInfo,
+        state: &StepState,
+        (owed, child, begun): (Owed, &ChildState, Option<&FunctionChild>),
+    ) -> Result<DeliveryStatus, DeliveryError> {
         match owed {
             Owed::StartChild => {
                 let Some(head) = self.store.run_head(entry.uid)? else { return Ok(DeliveryStatus::Done) };
-                let plan = self.clients.plans.get(&self.store, digest(&info, &head))?;
-                let ancestry = Ancestry::of_child(&info, &head, &plan, step);
-                if self.waits_for_stop(&info, &state, &ancestry).await {
+                let plan = self.clients.plans.get(&self.store, digest(info, &head))?;
+                let ancestry = Ancestry::of_child(info, &head, &plan, step);
+                if self.waits_for_stop(info, state, &ancestry).await {
                     return Ok(DeliveryStatus::Waits);
                 }
-                let mut run = self.child_run(&info, step, &state, child);
+                let mut run = self.child_run(info, step, state, child);
+                if let Some(begun) = begun {
+                    run.input = self.input_of(entry.uid, step, begun)?.as_ref().map(to_proto::payload);
+                    run.key_seed = info.begun_child_key_seed(step, state, begun, &child.workflow).0.to_vec().into();
+                }
                 if let Some(root) = ancestry.root {
                     (run.root_run_id, run.root_uid) = (root.run_id, uid_to_proto(root.uid));
                 }
@@ -67,7 +89,7 @@ impl DeliveryContext {
                 let answer = loop {
                     match self.clients.messages.start_child(peer::StartChildRequest { child: Some(run.clone()) }).await {
                         Err(status) if errors::reason_of(&status).as_deref() == Some(reason::QUOTA_EXCEEDED) => {
-                            if run.is_only_child || !self.is_only_child(entry.uid, step)? {
+                            if run.is_only_child || !self.is_only_child(entry.uid, step, state, child)? {
                                 return Ok(DeliveryStatus::NoRoom);
                             }
                             // Another child may have been started, and not be recorded yet.
@@ -76,7 +98,7 @@ impl DeliveryContext {
                                 return Ok(DeliveryStatus::NoRoom);
                             };
                             under_way = Some(alone.downgrade());
-                            if !self.is_only_child(entry.uid, step)? {
+                            if !self.is_only_child(entry.uid, step, state, child)? {
                                 return Ok(DeliveryStatus::NoRoom);
                             }
                             run.is_only_child = true;
@@ -119,7 +141,7 @@ impl DeliveryContext {
                 // either.
                 let head = self.store.run_head(entry.uid)?;
                 let no_compensate = head.is_some_and(|head| head.status == RunStatus::Cancelling && !head.cancel_compensates);
-                let request = peer::CancelChildRequest { child: Some(self.child_run(&info, step, &state, child)), reason, no_compensate };
+                let request = peer::CancelChildRequest { child: Some(self.child_run(info, step, state, child)), reason, no_compensate };
                 match self.clients.messages.cancel_child(request).await?.ended {
                     Some(end) => self.record(entry, ended(step, child.uid, end)?).await,
                     // The child run is still being cancelled. It tells its parent when it has
@@ -161,14 +183,23 @@ impl DeliveryContext {
         Ok(Some((run.info, StepState::clone(state))))
     }
 
-    /// True if no child of this run is open, and this step is the first that wants to start one.
-    fn is_only_child(&self, uid: RunUid, step: &StepId) -> Result<bool, DeliveryError> {
+    /// Reads the input of a function's child run from its `Begin`.
+    fn input_of(&self, uid: RunUid, step: &StepId, child: &FunctionChild) -> Result<Option<Payload>, StoreError> {
+        match self.store.journal(uid, step, child.seq, 1, usize::MAX)?.pop().map(|(_, event)| event.kind) {
+            Some(EventKind::StepJournaled { entry, .. }) => Ok(entry.value),
+            _ => Err(StoreError::Missing { what: "entries of a journal", uid }),
+        }
+    }
+
+    /// True if no child of this run is open, and this is the first that is to be started.
+    fn is_only_child(&self, uid: RunUid, step: &StepId, state: &StepState, child: &ChildState) -> Result<bool, DeliveryError> {
+        let is_first = state.owed().next().is_some_and(|(_, first, _)| first.uid == child.uid);
         // This keeps all other steps of a loop from reading the whole run.
-        if self.store.first_owing_step(uid)?.as_ref() != Some(step) {
+        if !is_first || self.store.first_owing_step(uid)?.as_ref() != Some(step) {
             return Ok(false);
         }
         let has_open_child = |state: &StepState| {
-            !state.status.is_final() && state.child.as_ref().is_some_and(|child| child.started && child.ended.is_none())
+            !state.status.is_final() && state.child_runs().any(|child| child.started && child.ended.is_none())
         };
         Ok(self.store.load_run(uid)?.is_some_and(|run| !run.steps.values().any(|state| has_open_child(state))))
     }

@@ -11,6 +11,14 @@ use crate::{
     run::{Instance, States, Verdict, WithoutWriteOnly, verdict},
 };
 
+/// What a new generation of a step keeps, see [`EventKind::StepReopened`].
+#[derive(Clone, Copy, Default)]
+pub(super) struct Keeps {
+    pub(super) doubt: bool,
+    pub(super) child: bool,
+    pub(super) journal: bool,
+}
+
 impl<'d> Decider<'_, 'd, '_> {
     /// Starts a step, an item or a compensation, unless its dependencies or its `if` say that it is
     /// skipped.
@@ -91,14 +99,15 @@ impl<'d> Decider<'_, 'd, '_> {
             None if epoch == 0 => return,
             None => (0, false),
         };
-        self.begin_anew(instance, generation, epoch, is_bound, false);
+        self.begin_anew(instance, generation, epoch, Keeps { doubt: is_bound, ..Keeps::default() });
     }
 
     /// Resets the entry of a step for a new generation. A step that is past a point of no return
     /// stays past it, although the reset event clears the mark.
-    pub(super) fn begin_anew(&mut self, instance: &Instance<'d>, generation: u32, epoch: u32, in_doubt: bool, keeps_child: bool) {
+    pub(super) fn begin_anew(&mut self, instance: &Instance<'d>, generation: u32, epoch: u32, keeps: Keeps) {
         let is_bound = self.draft.index.bound.contains(&instance.id);
-        self.push(EventKind::StepReopened { step: instance.id.clone(), generation, epoch, in_doubt, keeps_child });
+        let Keeps { doubt: in_doubt, child: keeps_child, journal: keeps_journal } = keeps;
+        self.push(EventKind::StepReopened { step: instance.id.clone(), generation, epoch, in_doubt, keeps_child, keeps_journal });
         if is_bound {
             self.pass_no_return(instance);
         }

@@ -24,6 +24,11 @@ use crate::{
 
 /// The child run was accepted, or has begun to undo its work. A repeated answer changes nothing.
 pub(super) fn started(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: RunUid) -> Result<(), Rejection> {
+    let instance = decider.instance(step)?;
+    if let Some(begun) = decider.begun_child(&instance, child) {
+        decider.begun_child_started(&instance, &begun);
+        return Ok(());
+    }
     let (instance, known) = decider.child(step, child)?;
     // A step that has ended ignores the answer.
     let waits = decider.draft.current(&instance).is_some_and(|state| state.status == StepStatus::Running);
@@ -49,6 +54,11 @@ pub(super) struct Ended<'c> {
 
 /// The child run ended. A repeated answer changes nothing.
 pub(super) fn ended(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: RunUid, ended: Ended<'_>) -> Result<(), Rejection> {
+    let instance = decider.instance(step)?;
+    if let Some(begun) = decider.begun_child(&instance, child) {
+        decider.begun_child_ended(&instance, &begun, &ended);
+        return Ok(());
+    }
     let (instance, known) = decider.child(step, child)?;
     if known.ended.is_some() {
         return Ok(());

@@ -22,6 +22,14 @@ impl End {
 
 impl<'d> Decider<'_, 'd, '_> {
     pub(super) fn end(&mut self, instance: &Instance<'d>, end: End) {
+        if !self.defers_end(instance, &end) {
+            self.end_at_once(instance, end);
+        }
+    }
+
+    /// Ends a step without waiting for what its function has left to do.
+    pub(super) fn end_at_once(&mut self, instance: &Instance<'d>, end: End) {
+        self.journal_successes(instance);
         // A task that may have run ends in doubt.
         self.withholds(instance);
         let undo = self.may_need_undoing(instance, end.status);
@@ -44,7 +52,11 @@ impl<'d> Decider<'_, 'd, '_> {
             return self.stop_at(instance, failure);
         }
         let handled = !instance.undoes && instance.step.continue_on_error.matches(&failure.kind);
-        self.end(instance, End { failure: Some(failure.clone()), handled, ..End::of(StepStatus::Failed) });
+        let end = End { failure: Some(failure.clone()), handled, ..End::of(StepStatus::Failed) };
+        if self.defers_end(instance, &end) {
+            return;
+        }
+        self.end_at_once(instance, end);
         if !handled {
             self.failed(instance, failure);
         }

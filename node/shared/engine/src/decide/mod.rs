@@ -7,6 +7,7 @@
 //! - [`activate`] starts a step that became ready, [`scope`] a container, [`child`] a child run;
 //! - [`budget`] checks whether the budget is used up;
 //! - [`dry_run`] has what is different in a dry run;
+//! - [`function`] has what is different for a durable function;
 //! - [`task::attempt`] decides what follows from an attempt's outcome, [`end`] records the end of a step,
 //!   [`stop`] stops the open steps of a scope;
 //! - [`settle`] runs at the end of each command: it starts ready steps and reviews each scope that
@@ -22,6 +23,7 @@ mod child;
 mod dry_run;
 mod end;
 mod fire_timer;
+mod function;
 mod give_up;
 mod limit_exceeded;
 mod pause;
@@ -116,7 +118,8 @@ impl<'d> Decider<'_, 'd, '_> {
             Command::Lease { step, worker } => task::lease::lease(self, step, worker),
             Command::Complete { attempt, outcome } => task::complete::complete(self, attempt, outcome),
             Command::Checkpoint { attempt, checkpoint } => task::checkpoint::checkpoint(self, attempt, checkpoint),
-            Command::Journal { attempt, offset, entries } => task::journal::append(self, attempt, *offset, entries),
+            Command::Journal { attempt, offset, entries } => function::append(self, attempt, *offset, entries),
+            Command::Poll { attempt, offset, waits } => function::poll(self, attempt, *offset, waits),
             Command::ReportUsage { attempt, usage, ended } => budget::report_usage(self, attempt, usage, *ended),
             Command::Abandon { attempt, reason } => give_up::abandon(self, attempt, reason),
             Command::AttemptTimeout { attempt } => give_up::time_out(self, attempt, failure_type::ATTEMPT_TIMEOUT),
@@ -131,7 +134,9 @@ impl<'d> Decider<'_, 'd, '_> {
             Command::Approve { step, approve, principal, reason } => approve::approve(self, step, *approve, principal, reason),
             Command::Pause { principal, reason } => pause::pause(self, principal, reason),
             Command::Resume { principal, reason, raise_budget } => pause::resume(self, Justification { principal, reason }, *raise_budget),
-            Command::Retry { principal, reason, raise_budget } => repair::retry(self, Justification { principal, reason }, *raise_budget),
+            Command::Retry { principal, reason, raise_budget, keep_journal } => {
+                repair::retry(self, Justification { principal, reason }, *raise_budget, *keep_journal)
+            }
             Command::RestartFrom { step, principal, reason } => repair::restart_from(self, step, Justification { principal, reason }),
             Command::Skip { step, output, principal, reason } => {
                 repair::skip(self, step, output.as_ref(), Justification { principal, reason })

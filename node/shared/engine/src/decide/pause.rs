@@ -18,8 +18,7 @@ pub(super) fn pause(decider: &mut Decider<'_, '_, '_>, principal: &Principal, re
     Ok(())
 }
 
-/// Resuming a run that is not paused changes nothing, except that `raise_budget` is added each
-/// time.
+/// Resuming a run that is not paused only tries its blocked functions again, and adds `raise_budget`.
 pub(super) fn resume(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, raise_budget: f64) -> Result<(), Rejection> {
     decider.alive()?;
     let (is_paused, is_spent) = (decider.draft.head().paused_by.is_some(), decider.draft.head().spent.is_some());
@@ -27,12 +26,16 @@ pub(super) fn resume(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, 
         decider.may_raise_budget(raise_budget)?;
         decider.raise_budget(raise_budget, why);
     }
-    if !is_paused && !is_spent {
+    let is_blocked = decider.draft.head().blocked > 0;
+    if !is_paused && !is_spent && !is_blocked {
         return Ok(());
     }
     decider.push(EventKind::RunResumed { principal: why.principal.clone(), reason: why.reason.to_owned() });
     if is_spent {
         decider.queue_anew();
+    }
+    if is_blocked {
+        decider.try_blocked();
     }
     decider.catch_up()?;
     decider.settle();
@@ -48,6 +51,9 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         self.fire_expired()?;
         self.offer_to_workers();
+        for instance in self.open_instances() {
+            self.start_children(&instance);
+        }
         Ok(())
     }
 
@@ -117,7 +123,7 @@ impl<'d> Decider<'_, 'd, '_> {
         }
     }
 
-    fn open_instances(&self) -> Vec<Instance<'d>> {
+    pub(super) fn open_instances(&self) -> Vec<Instance<'d>> {
         let plan = self.draft.run.plan();
         let open = self.draft.index.open.from(Bound::Unbounded);
         open.filter_map(|((scope, position), ())| Instance::of(plan, &entry_at(plan, scope, *position)?)).collect()

@@ -47,7 +47,13 @@ impl<'d> Decider<'_, 'd, '_> {
         let waiting: Vec<_> = waiting.take_while(|(name, ..)| *name == first.0).map(|(_, _, step)| step.clone()).collect();
         for step in waiting {
             let Some(instance) = Instance::of(self.draft.run.plan(), &step) else { continue };
-            let PlannedKind::Signal(signal) = &instance.step.kind else { return self.receive(&instance, key) };
+            let PlannedKind::Signal(signal) = &instance.step.kind else {
+                self.receive(&instance, key);
+                if self.draft.index.unread.contains(key) {
+                    continue;
+                }
+                return;
+            };
             self.draft.begin_step();
             match self.matches(&instance, signal, key) {
                 Ok(true) => return self.take(&instance, key),

@@ -35,8 +35,8 @@ impl<'d> Decider<'_, 'd, '_> {
 
     fn stop(&mut self, instance: &Instance<'d>, reason: &str) {
         let Some(state) = self.draft.current(instance) else { return };
-        // Compensations are never stopped.
-        if instance.undoes {
+        // Compensations are never stopped. A function that tidies up was stopped before.
+        if instance.undoes || state.journal.as_ref().is_some_and(|journal| journal.is_tidying) {
             return;
         }
         match state.status {

@@ -61,7 +61,8 @@ impl<'d> Decider<'_, 'd, '_> {
                 }
                 _ => {}
             }
-            self.end(&instance, End::of(StepStatus::Cancelled));
+            self.cancel_begun_children(&instance, "the parent was terminated");
+            self.end_at_once(&instance, End::of(StepStatus::Cancelled));
         }
     }
 }

@@ -2,7 +2,7 @@
 //! applies them both in normal operation and in recovery.
 //!
 //! Invariants: fold reads only the event and the state that it changes. It changes the head, at
-//! most one step and at most one signal. It never fails by itself; an error comes from the store
+//! most one step, and the signals that the event names. It never fails by itself; an error comes from the store
 //! behind [`StateMut`]. It keeps the invariants that `state.rs` lists. If the meaning of an event
 //! changes, it becomes a new event kind; its fold never changes. If an event kind gets a new field,
 //! an event without it has the old meaning.
@@ -11,6 +11,7 @@
 //! ended attempt whose consequence is in the next event. Nobody can see that, because a decision is
 //! folded as a whole or not at all.
 
+mod function;
 mod run;
 mod scope;
 mod step;
@@ -65,12 +66,15 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
         }
         EventKind::StepJournaled { step, attempt, previous: _, entry } => {
             let seq = head.seq;
-            step::journaled(state.step(step)?, seq, *attempt, entry);
+            function::counting_blocked(state, step, |state| function::journaled(state, seq, *attempt, entry))?;
         }
+        EventKind::FunctionChanged { step, change } => function::changed(state, step, event.time, change)?,
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => {
-            let state = state.step(step)?;
-            step::attempt_ended(state, *attempt, outcome, *retry_at);
-            state.in_doubt |= in_doubt;
+            function::counting_blocked(state, step, |state| {
+                step::attempt_ended(state, *attempt, outcome, *retry_at);
+                function::attempt_ended(state, outcome);
+                state.in_doubt |= in_doubt;
+            })?;
         }
         EventKind::StepWaiting { step, until, step_deadline } => {
             let state = state.step(step)?;
@@ -83,6 +87,7 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
         }
         EventKind::StepEnded { step, status, output, failure, skip, handled, undo, keeps_items } => {
             let seq = head.seq;
+            function::counting_blocked(state, step, function::ended)?;
             let state_of_step = state.step(step)?;
             let first = !state_of_step.status.is_final();
             let kept = (*undo || *keeps_items).then(|| step::Kept::of(state_of_step, if *undo { seq } else { 0 }));
@@ -105,13 +110,14 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             scope::phase_changed(state.step(step)?, *phase, failure);
         }
         EventKind::ScopeRetried { step, failure, retry_at } => scope::retried(state.step(step)?, failure, *retry_at),
-        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => {
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child, keeps_journal } => {
             let state_of_step = state.step(step)?;
             let (was_final, bound) = (state_of_step.status.is_final(), state_of_step.no_return);
             // A compensation that is tried again must not repeat what it has undone.
             let is_same_undoing = state_of_step.epoch == *epoch && step.undoes().is_some();
-            let journal = state_of_step.journal.take().filter(|_| is_same_undoing);
-            scope::step_reopened(state_of_step, *generation, *epoch, *in_doubt, *keeps_child);
+            let journal = state_of_step.journal.take();
+            let journal = if is_same_undoing || *keeps_journal { journal } else { journal.and_then(function::rest_to_cancel) };
+            scope::step_reopened(state_of_step, *generation, *epoch, *in_doubt, *keeps_child, *keeps_journal);
             state_of_step.journal = journal;
             let head = state.head()?;
             head.steps_ended = head.steps_ended.saturating_sub(u32::from(was_final && step.is_plain()));
@@ -200,7 +206,8 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
         EventKind::AttentionRequested { cause, step, failure, amends } => {
             run::attention_requested(head, event.time, *cause, step, failure, *amends)
         }
-        EventKind::Repaired { repair, step, principal, reason, addresses, overrides: _ } => {
+        EventKind::Repaired { repair, step, principal, reason, addresses, overrides: _, keeps_journals } => {
+            head.keeps_journals = *keeps_journals;
             run::repaired(head, *repair, step);
             if let Some(failure) = addresses {
                 crate::repairs::remember(head, event.time, *repair, step, failure, principal, reason);

@@ -34,7 +34,7 @@ pub(super) fn retried(state: &mut StepState, failure: &Failure, retry_at: Timest
 }
 
 /// Resets an entry, but keeps the recorded outcomes, so that late reports can still be recognised.
-pub(super) fn step_reopened(state: &mut StepState, generation: u32, epoch: u32, in_doubt: bool, keeps_child: bool) {
+pub(super) fn step_reopened(state: &mut StepState, generation: u32, epoch: u32, in_doubt: bool, keeps_child: bool, keeps_journal: bool) {
     let before = std::mem::take(state);
     *state =
         StepState { generation, epoch, attempt: before.attempt, worker: before.worker, outcomes: before.outcomes, ..StepState::default() };
@@ -47,6 +47,9 @@ pub(super) fn step_reopened(state: &mut StepState, generation: u32, epoch: u32, 
     }
     if keeps_child {
         state.child = before.child;
+    }
+    if keeps_journal {
+        (state.kept_generations, state.checkpoint) = (before.kept_generations + 1, before.checkpoint);
     }
 }
 

@@ -2,7 +2,7 @@
 //! that the invariants of [`StepState`] hold.
 
 use crate::{
-    Failure, JournalEntry, JournalKind, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus,
+    Failure, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus,
     TimedOutAttempt, Timestamp, Token, WorkerId, failure_type,
 };
 
@@ -42,6 +42,9 @@ pub(super) fn queued(
     queue.clone_into(&mut state.queue);
     state.priority = priority;
     state.schedule_deadline = schedule_deadline;
+    if let Some(journal) = &mut state.journal {
+        (journal.wait, journal.polled) = (None, 0);
+    }
 }
 
 pub(super) fn leased(
@@ -121,30 +124,22 @@ pub(super) fn attempt_ended(state: &mut StepState, attempt: u32, outcome: &Outco
         }
         Outcome::Suspended(wait) => {
             (state.failures, state.preemptions, state.pool_preemptions, state.failure) = (0, 0, 0, None);
-            if !wait.signals.is_empty() {
+            if !wait.signals.is_empty() || wait.several.is_some() && retry_at.is_none() {
                 state.status = StepStatus::Awaiting;
             } else if retry_at.is_some() {
                 state.status = StepStatus::Waiting;
             }
             state.journal.get_or_insert_default().wait = Some((**wait).clone());
         }
-        Outcome::Cancelled { nothing_done } => state.in_doubt |= !nothing_done,
-    }
-}
-
-pub(super) fn journaled(state: &mut StepState, seq: u64, attempt: u32, entry: &JournalEntry) {
-    let journal = state.journal.get_or_insert_default();
-    journal.length += 1;
-    journal.bytes += entry.bytes();
-    (journal.last, journal.attempt) = (seq, attempt);
-    match entry.kind {
-        JournalKind::Step => {}
-        JournalKind::Publish => drop(journal.published.insert(entry.name.clone(), seq)),
-        JournalKind::Wait => {
-            journal.waits += 1;
-            journal.wait = None;
-            (state.status, state.due, state.child, state.failure) = (StepStatus::Pending, None, None, None);
+        Outcome::Blocked(failure) => {
+            state.in_doubt |= !failure.nothing_done;
+            state.failure = Some(failure.clone());
         }
+        Outcome::Continued(_) => {
+            (state.failures, state.preemptions, state.pool_preemptions, state.failure) = (0, 0, 0, None);
+            (state.checkpoint, state.checkpoint_attempt) = (None, 0);
+        }
+        Outcome::Cancelled { nothing_done } => state.in_doubt |= !nothing_done,
     }
 }
 

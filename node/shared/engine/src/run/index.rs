@@ -261,6 +261,7 @@ impl Index<'_> {
                 self.sizes.replace(self.unread.get(signal).copied().unwrap_or_default(), Sizes::default());
                 self.unread.remove(signal);
             }
+            EventKind::FunctionChanged { change, .. } => change.forgotten().iter().for_each(|(_, id)| self.signal_ids.remove(id)),
             EventKind::StepQueued { .. }
             | EventKind::StepLeased { .. }
             | EventKind::StepCheckpointed { .. }

@@ -4,7 +4,7 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::{RunInfo, StepId, StepState};
+use crate::{FunctionChild, RunInfo, StepId, StepState};
 
 /// What the idempotency keys of a run are derived from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,12 +39,27 @@ impl RunInfo {
         shortened(Sha256::new().chain_update(seed).chain_update(generation.to_be_bytes()).chain_update(step.as_str()))
     }
 
+    /// The idempotency key of a step's next attempt. A retry may have kept it, and each round of a function has its own.
+    pub fn current_key(&self, step: &StepId, state: &StepState) -> [u8; 16] {
+        let key = self.idempotency_key(step, state.generation.saturating_sub(state.kept_generations));
+        match state.journal.as_ref().map_or(0, |journal| journal.round) {
+            0 => key,
+            round => KeySeed::of(&[&key, &round.to_be_bytes()]).0,
+        }
+    }
+
+    /// The seed of a child run that a function starts with a `Begin`.
+    pub fn begun_child_key_seed(&self, step: &StepId, state: &StepState, child: &FunctionChild, workflow: &str) -> KeySeed {
+        let (position, name) = (child.entry.begin.to_be_bytes(), child.entry.name.as_bytes());
+        KeySeed::of(&[&self.current_key(step, state), b"begin", &position, name, workflow.as_bytes()])
+    }
+
     /// The seed of the child run that a step starts. A `workflow` step has one child in each generation, and a durable
     /// function one in each wait. The number of the attempt is left out, because it depends on lost workers.
     pub fn child_key_seed(&self, step: &StepId, state: &StepState, workflow: &str) -> KeySeed {
         let waits = state.journal.as_ref().map_or(0, |journal| journal.waits);
         let name = state.journal.as_ref().and_then(|journal| journal.wait.as_ref()).map_or("", |wait| &wait.entry.name);
-        KeySeed::of(&[&self.idempotency_key(step, state.generation), &waits.to_be_bytes(), name.as_bytes(), workflow.as_bytes()])
+        KeySeed::of(&[&self.current_key(step, state), &waits.to_be_bytes(), name.as_bytes(), workflow.as_bytes()])
     }
 }
 

@@ -77,7 +77,7 @@ names! { PolicyMode: DryRun = "dry_run", Warn = "warn", Enforce = "enforce", }
 names! { PolicyVerdict: Violated = "violated", Denied = "denied", Excepted = "excepted", Overridden = "overridden", }
 names! { OutcomeKind:
     Succeeded = "succeeded", Failed = "failed", TimedOut = "timed_out", Abandoned = "abandoned", Released = "released",
-    Suspended = "suspended", Cancelled = "cancelled",
+    Suspended = "suspended", Cancelled = "cancelled", Blocked = "blocked", Continued = "continued",
 }
 names! { Repair:
     Retry = "retry", RestartFrom = "restart", Skip = "skip", Compensate = "compensate", Migrate = "migrate",

@@ -6,7 +6,7 @@
 //! [`crate::Command::ChildStarted`] confirms it. The state of the step or run that owes has
 //! everything that the delivery needs.
 
-use crate::{Phase, RunHead, RunStatus, StepState, StepStatus};
+use crate::{ChildState, FunctionChild, Phase, RunHead, RunStatus, StepState, StepStatus};
 
 /// Something that a run has to deliver to another run, or to group 0, which grants concurrency
 /// slots.
@@ -33,15 +33,36 @@ pub enum Owed {
 }
 
 impl StepState {
-    /// What the step owes to its child run, if anything.
+    /// The first thing that the step owes to a child run, if any.
     pub fn owes(&self) -> Option<Owed> {
-        let child = self.child.as_ref().filter(|child| child.ended.is_none())?;
-        let is_running = self.status == StepStatus::Running;
-        match (child.compensates, child.cancel.is_some(), child.started) {
+        self.owed().next().map(|(owed, ..)| owed)
+    }
+
+    /// What the step owes to each of its child runs. The last value is set for a child that a `Begin` has started.
+    pub fn owed(&self) -> impl Iterator<Item = (Owed, &ChildState, Option<&FunctionChild>)> {
+        let own = self.child.as_deref().and_then(|child| Some((child.is_owed(self.status == StepStatus::Running)?, child, None)));
+        let begun = self.function_children().iter().filter_map(|child| {
+            let run = child.run.as_ref()?;
+            Some((run.is_owed(true)?, run, Some(child)))
+        });
+        own.into_iter().chain(begun)
+    }
+
+    /// All child runs that the step knows.
+    pub fn child_runs(&self) -> impl Iterator<Item = &ChildState> {
+        self.child.as_deref().into_iter().chain(self.function_children().iter().filter_map(|child| child.run.as_ref()))
+    }
+}
+
+impl ChildState {
+    /// `is_running` is true if the step still wants the child run.
+    fn is_owed(&self, is_running: bool) -> Option<Owed> {
+        match (self.compensates, self.cancel.is_some(), self.started) {
+            _ if self.ended.is_some() => None,
             (true, _, false) if is_running => Some(Owed::CompensateChild),
             // A terminated run still owes this, although it does not wait for the child.
             (false, true, _) => Some(Owed::CancelChild),
-            (false, false, false) if is_running && child.again => Some(Owed::LookAtChild),
+            (false, false, false) if is_running && self.again => Some(Owed::LookAtChild),
             (false, false, false) if is_running => Some(Owed::StartChild),
             _ => None,
         }

@@ -47,11 +47,15 @@ impl Sizes {
         let details = state.failure.as_ref().and_then(|failure| failure.details.as_ref());
         let for_child = state.suspension().and_then(|wait| wait.child_input.as_ref());
         let values = [state.input.as_ref(), state.checkpoint.as_ref(), state.output.as_ref(), details, for_child];
+        let of_function = state.journal.as_ref().map_or(0, |journal| {
+            let children = journal.children.iter().map(|child| ENTRY_BYTES + bytes(child.entry.value.as_ref())).sum::<usize>();
+            children + bytes(journal.input.as_ref()) + bytes(journal.closing.as_ref().and_then(|end| end.output.as_ref()))
+        });
         Self {
             open: usize::from(is_open),
             working: open_bytes(state),
             lists: if is_open && state.scope.is_some() { bytes(state.input.as_ref()) } else { 0 },
-            kept: ENTRY_BYTES + values.into_iter().map(bytes).sum::<usize>(),
+            kept: ENTRY_BYTES + of_function + values.into_iter().map(bytes).sum::<usize>(),
         }
     }
 

@@ -107,18 +107,21 @@ impl Run {
     /// Applies the events of a decision at once. `next` is the state that this decision led to, so the events are not
     /// folded again. The result is the same as that of [`Run::apply`] for each event.
     pub fn take_over(&mut self, next: NextState, events: &[Event]) {
-        events.iter().for_each(|event| self.forget_outdated(event));
         self.stored.head = next.head;
         self.stored.steps.extend(next.steps);
         self.stored.signals.extend(next.signals);
+        events.iter().for_each(|event| self.forget_outdated(event));
         self.index.merge(next.index);
     }
 
-    /// Replaces the info at the start of the run, and drops the cached documents that the event changes.
+    /// Replaces the info at the start of the run, and drops forgotten signals and the cached documents that the event changes.
     fn forget_outdated(&mut self, event: &Event) {
         if let EventKind::RunStarted(info) = &event.kind {
             self.info = Arc::new((**info).clone());
             self.documents = Documents::default();
+        }
+        if let EventKind::FunctionChanged { change, .. } = &event.kind {
+            change.forgotten().iter().for_each(|(key, _)| drop(self.stored.signals.remove(key)));
         }
         if let Some(id) = event.step() {
             self.documents.forget(id);

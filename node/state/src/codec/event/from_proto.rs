@@ -49,6 +49,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             checkpoint: event.checkpoint.map(payload_from_proto).unwrap_or_default(),
         },
         Kind::StepJournaled(event) => crate::codec::journal::journaled_from_proto(*event)?,
+        Kind::FunctionChanged(event) => crate::codec::function::changed_from_proto(*event)?,
         Kind::AttemptEnded(event) => EventKind::AttemptEnded {
             step: step(event.step),
             attempt: event.attempt,
@@ -113,6 +114,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             epoch: event.epoch,
             in_doubt: event.in_doubt,
             keeps_child: event.keeps_child,
+            keeps_journal: event.keeps_journal,
         },
         Kind::ScopeReopened(event) => {
             EventKind::ScopeReopened { step: step(event.step), step_deadline: event.step_deadline_ms.map(Timestamp) }
@@ -184,6 +186,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             principal: principal(event.principal),
             reason: event.reason,
             overrides: event.overrides,
+            keeps_journals: event.keeps_journals,
             addresses: event.addresses.map(crate::codec::repairs::failure_key_from_proto).map(Box::new),
         },
         Kind::RunReopened(event) => EventKind::RunReopened {

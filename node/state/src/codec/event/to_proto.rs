@@ -55,6 +55,7 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             previous: *previous,
             entry: Some(crate::codec::journal::entry_to_proto(entry)),
         })),
+        EventKind::FunctionChanged { step, change } => Kind::FunctionChanged(Box::new(crate::codec::function::changed_to_proto(step, change))),
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => Kind::AttemptEnded(log::AttemptEnded {
             step: text(step),
             attempt: *attempt,
@@ -111,12 +112,13 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::ScopeRetried { step, failure, retry_at } => {
             Kind::ScopeRetried(log::ScopeRetried { step: text(step), failure: Some(failure_to_proto(failure)), retry_at_ms: retry_at.0 })
         }
-        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => Kind::StepReopened(log::StepReopened {
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child, keeps_journal } => Kind::StepReopened(log::StepReopened {
             step: text(step),
             generation: *generation,
             epoch: *epoch,
             in_doubt: *in_doubt,
             keeps_child: *keeps_child,
+            keeps_journal: *keeps_journal,
         }),
         EventKind::ScopeReopened { step, step_deadline } => {
             Kind::ScopeReopened(log::ScopeReopened { step: text(step), step_deadline_ms: millis(step_deadline) })
@@ -189,12 +191,13 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             failure: failure.as_ref().map(failure_to_proto),
             amends: *amends,
         }),
-        EventKind::Repaired { repair, step, principal, reason, overrides, addresses } => Kind::Repaired(log::Repaired {
+        EventKind::Repaired { repair, step, principal, reason, overrides, addresses, keeps_journals } => Kind::Repaired(log::Repaired {
             repair: repair.to_proto().into(),
             step: optional_text(step),
             principal: Some(principal_to_proto(principal)),
             reason: reason.clone(),
             overrides: *overrides,
+            keeps_journals: *keeps_journals,
             addresses: addresses.as_deref().map(crate::codec::repairs::failure_key_to_proto),
         }),
         EventKind::RunReopened { phase, deadline, notify } => Kind::RunReopened(log::RunReopened {

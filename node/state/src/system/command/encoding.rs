@@ -32,7 +32,8 @@ pub(in crate::system) fn encode_system_command(
 
 fn system_command_to_proto(command: &SystemCommand) -> Command {
     match command {
-        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal } => Command::ApplyWorkflow(log::ApplyWorkflow {
+        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal, keep_latest } => Command::ApplyWorkflow(log::ApplyWorkflow {
+            keep_latest: *keep_latest,
             namespace: namespace.clone(),
             name: name.clone(),
             workflow: workflow.clone(),
@@ -100,6 +101,7 @@ fn system_command_from_proto(command: Option<Command>) -> Result<SystemCommand, 
         Command::ApplyWorkflow(command) => SystemCommand::ApplyWorkflow {
             namespace: command.namespace,
             name: command.name,
+            keep_latest: command.keep_latest,
             workflow: command.workflow,
             digest: digest_from_proto(&command.digest)?,
             principal: command.principal.map(principal_from_proto).unwrap_or_default(),

@@ -25,6 +25,8 @@ pub enum SystemCommand {
         workflow: Bytes,
         /// SHA-256 of the encoded workflow.
         digest: [u8; 32],
+        /// After a new version, the one that was the latest is stored again. Since format 6.
+        keep_latest: bool,
         /// The principal who sent the command.
         principal: Principal,
     },

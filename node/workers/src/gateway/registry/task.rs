@@ -11,8 +11,8 @@ const FRAME_BYTES: usize = 64;
 /// The messages that bring a task to a worker that receives at most `max_message_bytes` in one
 /// message. 0 means any length.
 pub(super) fn messages(task: Task, max_message_bytes: u64) -> Vec<Message> {
-    let room = usize::try_from(max_message_bytes).unwrap_or(usize::MAX).saturating_sub(FRAME_BYTES);
-    if room == 0 || task.encoded_len() <= room {
+    let room = room(max_message_bytes);
+    if fits(&task, max_message_bytes) {
         return vec![Message::Task(task)];
     }
     let mut left = Bytes::from(task.encode_to_vec());
@@ -22,6 +22,15 @@ pub(super) fn messages(task: Task, max_message_bytes: u64) -> Vec<Message> {
         parts.push(Message::TaskPart(TaskPart { data, last: left.is_empty() }));
     }
     parts
+}
+
+/// True if a worker with this limit takes the message whole.
+pub(super) fn fits(message: &impl prost::Message, max_message_bytes: u64) -> bool {
+    room(max_message_bytes) == 0 || message.encoded_len() <= room(max_message_bytes)
+}
+
+fn room(max_message_bytes: u64) -> usize {
+    usize::try_from(max_message_bytes).unwrap_or(usize::MAX).saturating_sub(FRAME_BYTES)
 }
 
 #[cfg(test)]

@@ -244,6 +244,7 @@ const INSIDE: &str = "steps inside";
 const WORKER: &str = "waiting for a worker";
 const TIME: &str = "waiting for its time";
 const SIGNAL: &str = "waiting for a signal";
+const CHILDREN: &str = "waiting for child runs";
 const APPROVAL: &str = "waiting for approval";
 const RETRY: &str = "waiting for the next attempt";
 
@@ -265,6 +266,9 @@ impl Try {
             EventType::StepAwaiting => self.open(step, at_ms, Kind::Waiting, SIGNAL.to_owned()),
             EventType::ScopeStarted | EventType::ScopeReopened => self.open(step, at_ms, Kind::Inside, INSIDE.to_owned()),
             EventType::StepLeased => self.open(step, at_ms, Kind::Running, words()),
+            // The function goes on beside this child run.
+            EventType::ChildRequested if event.journal.is_some() => return,
+            EventType::StepClosing => self.open(step, at_ms, Kind::Waiting, CHILDREN.to_owned()),
             EventType::ChildRequested | EventType::ChildCompensationRequested => {
                 self.open(step, at_ms, Kind::Running, format!("run {}", event.child_run_id));
             }
@@ -305,7 +309,7 @@ impl Try {
 
     fn end_attempt(&mut self, event: &HistoryEvent, at_ms: i64) {
         let kind = match OutcomeKind::from_name(&event.outcome) {
-            Some(OutcomeKind::Succeeded | OutcomeKind::Suspended) => Kind::Succeeded,
+            Some(OutcomeKind::Succeeded | OutcomeKind::Suspended | OutcomeKind::Continued) => Kind::Succeeded,
             Some(OutcomeKind::Abandoned | OutcomeKind::Released | OutcomeKind::Cancelled) => Kind::Stopped,
             _ => Kind::Failed,
         };
@@ -317,7 +321,12 @@ impl Try {
         row.close(at_ms, kind);
         if event.journal.is_some() {
             row.status = event.step_status();
-            self.open(&event.step, at_ms, Kind::Waiting, if event.signal.is_empty() { TIME } else { SIGNAL }.to_owned());
+            let words = match event.step_status() {
+                _ if !event.signal.is_empty() => SIGNAL,
+                StepStatus::Awaiting => CHILDREN,
+                _ => TIME,
+            };
+            self.open(&event.step, at_ms, Kind::Waiting, words.to_owned());
         } else if event.due_at.is_some() {
             row.status = StepStatus::BackingOff;
             self.open(&event.step, at_ms, Kind::Waiting, RETRY.to_owned());

@@ -56,9 +56,12 @@ impl Decider<'_, '_, '_> {
             // A withheld task has its input already.
             let status = if self.is_withheld(&instance) { StepStatus::Queued } else { status };
             let before = instance.step;
+            let is_open_function = status.is_open() && self.journal_of(&instance).is_some();
             let difference = match to.step(&before.id) {
                 None => Some(format!("step {id} was started, and is missing")),
                 Some(after) => difference(from, before, to, after)
+                    // A function may get its first undo. Its end records whether there is something to undo.
+                    .filter(|what| !(*what == "compensation" && after.compensation.is_some() && is_open_function))
                     .map(|what| format!("step {id} was started, and its {what} differs"))
                     .or_else(|| {
                         has_other_input(status, before, after).then(|| format!("step {id} was given its input, and its `with` differs"))

@@ -46,9 +46,13 @@ impl Decider<'_, '_, '_> {
     }
 
     fn repaired(&mut self, repair: Repair, step: Option<StepId>, why: Justification<'_>, overrides: bool) {
+        self.record_repair(repair, step, why, overrides, false);
+    }
+
+    fn record_repair(&mut self, repair: Repair, step: Option<StepId>, why: Justification<'_>, overrides: bool, keeps_journals: bool) {
         let (principal, reason) = (why.principal.clone(), why.reason.to_owned());
         let addresses = (self.context.format >= 4).then(|| Box::new(FailureKey::of_run(self.draft.head()).unwrap_or_default()));
-        self.push(EventKind::Repaired { repair, step, principal, reason, overrides, addresses });
+        self.push(EventKind::Repaired { repair, step, principal, reason, overrides, addresses, keeps_journals });
     }
 
     fn reopen_run(&mut self, phase: Phase) {

@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Decider, end::has_acted};
+use super::super::{Decider, activate::Keeps, end::has_acted};
 use crate::run::{Instance, ScopeId, States, Verdict, downstream, in_scope};
-use crate::{EventKind, Phase, PlannedKind, RunStatus, SkipCause, StepId, StepState, StepStatus, Timestamp};
+use crate::{EventKind, JournalKind, Phase, PlannedKind, RunStatus, SkipCause, StepId, StepState, StepStatus, Timestamp};
 
 /// What happens to an entry when its scope goes forward again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,6 +92,29 @@ impl<'d> Decider<'_, 'd, '_> {
         })
     }
 
+    /// Why a retry can't keep the journal of a function that runs again. `is_anew` is true if the whole scope starts from the beginning.
+    pub(super) fn objection_to_journals(&self, scope: &ScopeId, is_anew: bool) -> Option<String> {
+        self.continuations(scope, None).into_values().find_map(|(instance, continuation)| {
+            let (id, is_anew) = (&instance.id, is_anew || continuation == Continuation::Anew);
+            if continuation == Continuation::Stays && !is_anew {
+                return None;
+            }
+            if instance.item.is_some() || instance.step.kind.is_container() {
+                return self.objection_to_journals(&Some(instance.id), is_anew);
+            }
+            let state = self.draft.current(&instance)?;
+            let journal = state.journal.as_ref()?;
+            let undoing = self.draft.entry(&id.compensation());
+            if undoing.is_some_and(|undoing| undoing.epoch == state.generation && undoing.status != StepStatus::Pending) {
+                Some(format!("the work of step {id} was undone"))
+            } else if journal.is_tidying {
+                Some(format!("step {id} has tidied up after a cancellation"))
+            } else {
+                is_anew.then(|| format!("step {id} has to start from the beginning, because steps before it run again"))
+            }
+        })
+    }
+
     /// True for a step past a point of no return, and for a container with such a step.
     pub(super) fn is_past_no_return(&self, instance: &Instance<'d>) -> bool {
         let is_container = instance.item.is_some() || instance.step.kind.is_container();
@@ -111,7 +134,10 @@ impl<'d> Decider<'_, 'd, '_> {
                     self.push(EventKind::ScopeReopened { step: instance.id.clone(), step_deadline });
                     self.run_again(&Some(instance.id), from);
                 }
-                Continuation::Retried => self.reset(&instance, self.may_have_repaired_child(&instance)),
+                Continuation::Retried => {
+                    let journal = self.draft.head().keeps_journals && instance.step.kind.task().is_some();
+                    self.reset(&instance, self.may_have_repaired_child(&instance), journal);
+                }
                 Continuation::Anew => self.reopen(&instance),
             }
         }
@@ -244,7 +270,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Resets a step for a new generation. Earlier work that was not undone leaves the new
     /// generation in doubt: a later attempt never clears that.
     pub(in super::super) fn reopen(&mut self, instance: &Instance<'d>) {
-        self.reset(instance, false);
+        self.reset(instance, false, false);
     }
 
     /// True if the child run of a step has ended without success. Somebody may have repaired it since.
@@ -253,11 +279,14 @@ impl<'d> Decider<'_, 'd, '_> {
         self.context.format >= 4 && ended.is_some_and(|status| status != RunStatus::Succeeded)
     }
 
-    fn reset(&mut self, instance: &Instance<'d>, keeps_child: bool) {
+    fn reset(&mut self, instance: &Instance<'d>, child: bool, journal: bool) {
         let Some(state) = self.draft.current(instance) else { return };
         let is_work = !instance.undoes && instance.item.is_none() && !instance.step.kind.is_container();
         let in_doubt = is_work && (state.in_doubt || state.no_return) && !self.draft.is_undone(&instance.id, state);
-        self.begin_anew(instance, state.generation + 1, state.epoch, in_doubt, keeps_child);
+        self.begin_anew(instance, state.generation + 1, state.epoch, Keeps { doubt: in_doubt, child, journal });
+        if journal && self.journal_of(instance).is_some() {
+            self.mark_journal(instance, JournalKind::Retry);
+        }
     }
 
     /// Fails the run if one of its steps failed while the run needed attention. At that time the

@@ -4,7 +4,7 @@
 use super::{super::Decider, Justification};
 use crate::{AttentionCause, Rejection, Repair, RunStatus};
 
-pub(in super::super) fn retry(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, raise_budget: f64) -> Result<(), Rejection> {
+pub(in super::super) fn retry(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, raise_budget: f64, keep_journal: bool) -> Result<(), Rejection> {
     let head = decider.draft.head();
     let cause = head.attention.as_ref().map(|attention| attention.cause);
     match head.status {
@@ -16,9 +16,17 @@ pub(in super::super) fn retry(decider: &mut Decider<'_, '_, '_>, why: Justificat
     if goes_forward || raise_budget > 0.0 {
         decider.may_raise_budget(raise_budget)?;
     }
+    if keep_journal && !decider.has_newer_functions() {
+        return Err(Rejection::JournalNotKept("that needs format 6; upgrade all nodes".to_owned()));
+    }
+    if let Some(why) = (keep_journal && goes_forward).then(|| decider.objection_to_journals(&None, false)).flatten() {
+        return Err(Rejection::JournalNotKept(format!("{why}. A plain retry calls all its steps again")));
+    }
     decider.may_retake_slot()?;
     decider.raise_budget(raise_budget, why);
-    decider.repaired(Repair::Retry, None, why, false);
+    // A retry that only goes on with an undo is a part of the repair before it.
+    let keeps_journals = keep_journal || !goes_forward && decider.draft.head().keeps_journals;
+    decider.record_repair(Repair::Retry, None, why, false, keeps_journals);
     match cause {
         Some(AttentionCause::CompensationFailed | AttentionCause::CompensationTimeout) => decider.go_on_back(),
         Some(AttentionCause::Hold | AttentionCause::NoReturn) | None => decider.go_forward(),

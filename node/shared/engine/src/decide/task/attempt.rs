@@ -7,6 +7,8 @@
 //! | abandoned | leased again at once; counts as a preemption |
 //! | released | leased again, with back-off unless the checkpoint advanced; counts as a preemption |
 //! | suspended | leased again after its wait; resets the counts of failures and preemptions |
+//! | blocked | leased again after a pause; counts as nothing |
+//! | continued | leased again at once; resets the counts |
 //! | cancelled | no |
 //!
 //! `fold` decides whether the outcome leaves the step in doubt. A step that was asked to stop is
@@ -34,6 +36,8 @@ enum Next {
     Move,
     /// Wait for what the function has named, at most until this time.
     Suspend(Option<crate::Timestamp>),
+    /// Begin the next round of the function.
+    Continue,
 }
 
 impl<'d> Decider<'_, 'd, '_> {
@@ -42,11 +46,19 @@ impl<'d> Decider<'_, 'd, '_> {
         let outcome = self.earlier_timeout(instance).unwrap_or(outcome);
         let Some((task, state)) = instance.step.kind.task().zip(self.draft.step(&instance.id)) else { return };
         let (attempt, pool) = (state.attempt, state.pool);
-        let next = self.next(instance, task, state, &outcome);
+        let outcome = self.blocking(instance, outcome);
+        let (next, outcome) = match self.next(instance, task, state, &outcome) {
+            // Code that kills its workers can be repaired, too.
+            Next::Fail(failure) if failure.kind == failure_type::PREEMPTION_LIMIT && self.is_repairable(instance) => {
+                let outcome = self.blocking(instance, Outcome::Blocked(failure));
+                (self.next(instance, task, state, &outcome), outcome)
+            }
+            next => (next, outcome),
+        };
         let retry_at = match &next {
             Next::Retry(delay) if delay.0 > 0 => Some(self.context.now.plus(*delay)),
             Next::Suspend(due) => *due,
-            Next::Retry(_) | Next::Succeed(_) | Next::Fail(_) | Next::Cancel(_) | Next::Move => None,
+            Next::Retry(_) | Next::Succeed(_) | Next::Fail(_) | Next::Cancel(_) | Next::Move | Next::Continue => None,
         };
         let lifts = reports_nothing_done(&outcome);
         // A released attempt leaves no doubt, with two exceptions. If the step fails because too
@@ -66,6 +78,7 @@ impl<'d> Decider<'_, 'd, '_> {
             Next::Retry(_) if retry_at.is_some() => {}
             Next::Retry(_) => self.schedule(instance, task, GenerationStart::default()),
             Next::Suspend(_) => self.begin_wait(instance),
+            Next::Continue => self.begin_round(instance),
             Next::Move => {
                 self.push(EventKind::PoolChanged { step: instance.id.clone(), pool: pool + 1 });
                 self.schedule(instance, task, GenerationStart::default());
@@ -75,6 +88,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     fn next(&self, instance: &Instance<'d>, task: &PlannedTask, state: &StepState, outcome: &Outcome) -> Next {
         let stopping = state.cancel_deadline.is_some();
+        let is_tidying = state.journal.as_ref().is_some_and(|journal| journal.is_tidying);
         let is_unknown = matches!(outcome, Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::TimedOut(_));
         if is_unknown && !stopping && self.may_have_run(instance) {
             // The task is withheld when it is scheduled.
@@ -102,15 +116,18 @@ impl<'d> Decider<'_, 'd, '_> {
                     (false, _) => Next::Fail(failure.clone()),
                 }
             }
-            Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Suspended(_) if stopping => Next::Cancel(None),
-            Outcome::Suspended(wait) => Next::Suspend(self.wakes_at(wait)),
+            Outcome::Abandoned(_) | Outcome::Released(_) if stopping => Next::Cancel(None),
+            Outcome::Suspended(_) | Outcome::Continued(_) | Outcome::Cancelled { .. } if stopping || is_tidying => Next::Cancel(None),
+            Outcome::Blocked(failure) if stopping || is_tidying => Next::Cancel(Some(failure.clone())),
+            Outcome::Suspended(wait) => Next::Suspend(wait.time.map(|time| time.at(self.context.now))),
+            Outcome::Blocked(_) => Next::Retry(self.blocked_delay(instance, state)),
+            Outcome::Continued(_) => Next::Continue,
             Outcome::Abandoned(_) => preempted(task, state).unwrap_or(Next::Retry(Millis(0))),
             Outcome::Released(checkpoint) => match preempted(task, state) {
                 Some(next) => next,
                 None if has_advanced(state, checkpoint.as_ref()) => Next::Retry(Millis(0)),
                 None => Next::Retry(self.delay(instance, &task.retry, state, state.preemptions + 1)),
             },
-            Outcome::Cancelled { .. } if stopping => Next::Cancel(None),
             Outcome::Cancelled { nothing_done } => {
                 let failure = reserved(failure_type::CANCELLED, "the worker stopped without being asked to");
                 Next::Fail(Failure { non_retryable: true, nothing_done: *nothing_done, ..failure })
@@ -162,7 +179,8 @@ fn reports_nothing_done(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Failed(failure) => failure.nothing_done,
         Outcome::Cancelled { nothing_done } => *nothing_done,
-        Outcome::Succeeded(_) | Outcome::TimedOut(_) | Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Suspended(_) => false,
+        Outcome::Succeeded(_) | Outcome::TimedOut(_) | Outcome::Abandoned(_) | Outcome::Released(_) => false,
+        Outcome::Suspended(_) | Outcome::Blocked(_) | Outcome::Continued(_) => false,
     }
 }
 

@@ -25,6 +25,7 @@ pub(in crate::decide) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &A
                     Outcome::Released(None)
                 }
                 Outcome::Suspended(wait) => decider.suspension(&instance, wait),
+                Outcome::Continued(next) => decider.continuation_of_function(next),
                 outcome => outcome,
             };
             decider.end_attempt(&instance, outcome);
@@ -59,10 +60,11 @@ fn within_bounds(outcome: &Outcome) -> Outcome {
             Outcome::Failed(Failure { non_retryable: true, ..reserved(failure_type::OUTPUT_TOO_LARGE, message) })
         }
         Outcome::Failed(failure) => Outcome::Failed(cut(failure)),
+        Outcome::Blocked(failure) => Outcome::Blocked(cut(failure)),
         Outcome::TimedOut(failure) => Outcome::TimedOut(cut(failure)),
         Outcome::Abandoned(reason) => Outcome::Abandoned(shortened(reason)),
         Outcome::Released(checkpoint) => Outcome::Released(checkpoint.clone().filter(fits)),
-        Outcome::Succeeded(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => outcome.clone(),
+        Outcome::Succeeded(_) | Outcome::Suspended(_) | Outcome::Continued(_) | Outcome::Cancelled { .. } => outcome.clone(),
     }
 }
 

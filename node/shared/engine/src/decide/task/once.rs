@@ -24,7 +24,7 @@ impl PlannedStep {
     /// True if only a person can let the task begin. For a task that was in its queue at the restore, that is recorded only when
     /// something would happen to it.
     pub fn is_withheld(&self, info: &RunInfo, state: &StepState, restores: u32) -> bool {
-        (state.status == StepStatus::Awaiting && state.restores > 0 && state.suspension().is_none())
+        (state.status == StepStatus::Awaiting && state.restores > 0 && state.suspension().is_none() && !state.is_closing())
             || (is_between_attempts(state) && self.may_have_run(info, Some(state), restores))
     }
 }
@@ -147,7 +147,9 @@ pub(super) fn final_failure(task: &PlannedTask, state: &StepState, outcome: &Out
         Outcome::TimedOut(failure) => return Some(Failure { non_retryable: true, ..failure.clone() }),
         // A command that was killed and a pod that was evicted are reported as failures, too.
         Outcome::Failed(failure) if !is_http && !failure.nothing_done => return Some(failure.clone()),
-        Outcome::Failed(_) | Outcome::Succeeded(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => return None,
+        Outcome::Blocked(failure) if !failure.nothing_done => return Some(Failure { non_retryable: true, ..failure.clone() }),
+        Outcome::Failed(_) | Outcome::Succeeded(_) | Outcome::Cancelled { .. } => return None,
+        Outcome::Suspended(_) | Outcome::Blocked(_) | Outcome::Continued(_) => return None,
     };
     let kind = if is_http { failure_type::HTTP_INTERRUPTED } else { failure_type::INTERRUPTED };
     let message =

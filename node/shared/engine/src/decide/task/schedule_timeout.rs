@@ -1,5 +1,5 @@
 //! ScheduleTimeout: no worker took a task in time. The task moves to its next pool, or fails if it
-//! has none. It is never queued in the same pool again.
+//! has none. Only a repairable function is queued in the same pool again.
 
 use super::schedule::GenerationStart;
 use crate::{
@@ -34,6 +34,10 @@ impl<'d> Decider<'_, 'd, '_> {
         let pool = state.pool + 1;
         if (pool as usize) < task.pools.len() {
             self.push(EventKind::PoolChanged { step: instance.id.clone(), pool });
+            return self.schedule(instance, task, GenerationStart::default());
+        }
+        // Workers that don't start after a deploy can be repaired.
+        if self.is_repairable(instance) {
             return self.schedule(instance, task, GenerationStart::default());
         }
         let mut message = format!("no worker took the task from queue `{}` in time", state.queue);

@@ -178,6 +178,7 @@ fn changes_that_are_held_back_keep_no_other_run_back() {
 fn the_pause_of_a_workflow_ends_with_it() {
     let mut group = Group::new();
     let apply = SystemCommand::ApplyWorkflow {
+        keep_latest: false,
         namespace: "default".into(),
         name: "deploy".into(),
         workflow: Bytes::from_static(b"w"),
