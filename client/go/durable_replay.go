@@ -3,6 +3,7 @@ package quorus
 // This file lets package quorustest feed the journal of a real run to a function.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,12 +102,16 @@ func (r *Run) readJournal(ctx context.Context, recording *journal.Recording, sta
 			return err
 		}
 		for _, event := range page.Events {
-			if event.Step == task.Step && event.Type == quorusv1.EventType_EVENT_TYPE_ATTEMPT_ENDED {
-				lastEnd = event
+			if event.Step != task.Step {
+				continue
 			}
-			isQueued := event.Type == quorusv1.EventType_EVENT_TYPE_STEP_QUEUED && event.Payload != nil
-			if event.Step == task.Step && (isQueued || event.Outcome == "continued") {
-				input = event.Payload
+			switch event.Type {
+			case quorusv1.EventType_EVENT_TYPE_STEP_QUEUED, quorusv1.EventType_EVENT_TYPE_STEP_LEASED:
+				input = cmp.Or(event.Payload, input)
+			case quorusv1.EventType_EVENT_TYPE_ATTEMPT_ENDED:
+				if lastEnd = event; event.Outcome == "continued" {
+					input = event.Payload
+				}
 			}
 		}
 		if token = page.NextPageToken; token == "" {

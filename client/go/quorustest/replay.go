@@ -60,14 +60,10 @@ func ReplayOpen(ctx context.Context, task quorus.AnyTask, client *quorus.Client,
 	return count, errors.Join(problems...)
 }
 
-// ReplayFile is [Replay] for the output of `quorus runs journal RUN -o json`. That has no input, and no definition:
+// ReplayFile is [Replay] for the output of `quorus runs journal RUN -o json`. That has no definition,
 // so all children and undos count as declared. It can't decrypt values.
-func ReplayFile[In, Out any](ctx context.Context, task *quorus.Task[In, Out], path string, input In) error {
+func ReplayFile(ctx context.Context, task quorus.AnyTask, path string) error {
 	recorded := &quorusv1.Task{RunId: journal.Unknown, RunUid: journal.Unknown, Step: "main", Attempt: 1}
-	var err error
-	if recorded.Input, err = payload.Encode(input); err != nil {
-		return fmt.Errorf("quorustest: the input: %w", err)
-	}
 	recording := &journal.Recording{Task: recorded}
 	if err := readJournal(path, recording); err != nil {
 		return fmt.Errorf("quorustest: %s must be the output of `quorus runs journal RUN -o json`: %w", path, err)
@@ -104,6 +100,7 @@ type savedEvent struct {
 func readJournal(path string, recording *journal.Recording) error {
 	var file struct {
 		Events  []savedEvent
+		Input   json.RawMessage
 		Round   uint64
 		Waiting *savedEvent
 	}
@@ -121,7 +118,8 @@ func readJournal(path string, recording *journal.Recording) error {
 		}
 		recording.Task.Journal = append(recording.Task.Journal, entry)
 	}
-	if recording.Task.Round = file.Round; file.Waiting != nil {
+	recording.Task.Input, recording.Task.Round = payloadOf(file.Input), file.Round
+	if file.Waiting != nil {
 		wait, err := file.Waiting.entry()
 		if err != nil {
 			return fmt.Errorf("the open wait: %w", err)

@@ -80,7 +80,7 @@ func replaysJournals(t *testing.T, cluster *quorustest.Cluster) {
 		"`tax`":          define("pack ", "go", tax),
 		"`receive stop`": define("pack ", "stop", unchanged),
 	} {
-		for _, err := range []error{quorustest.Replay(ctx, task, run.Run, ""), quorustest.ReplayFile(ctx, task, file, "tea")} {
+		for _, err := range []error{quorustest.Replay(ctx, task, run.Run, ""), quorustest.ReplayFile(ctx, task, file)} {
 			if _, ok := errors.AsType[*quorustest.ReplayError](err); ok != (err != nil) || !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("%s: got %v", want, err)
 			}

@@ -2,6 +2,8 @@ package journal
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"quorus.invalid/go/internal/crypt"
@@ -46,10 +48,16 @@ type Recording struct {
 
 // AddOpenWait takes the fields of the event with the suspension. The code must get to that wait, which has no entry yet.
 func (r *Recording) AddOpenWait(wait *Entry, signals string) {
-	if wait.GetCall() != 0 && wait.Begin == 0 {
-		begin := &Entry{Kind: kindBegin, Name: wait.Name, Call: wait.Call, After: wait.After, Fingerprint: wait.Fingerprint, Signal: signals}
-		r.Task.Journal = append(r.Task.Journal, begin)
+	isBegin := func(e *Entry) bool { return e.Kind == kindBegin && callKey(e) == callKey(wait) }
+	if wait.GetCall() == 0 || slices.ContainsFunc(r.Task.Journal, isBegin) {
+		return
 	}
+	// The event has the signals of all open waits, and the name of a call may be cut.
+	own := strings.Split(strings.TrimPrefix(wait.Name, "receive "), ", ")
+	names := slices.DeleteFunc(strings.Split(signals, ", "), func(name string) bool { return !slices.Contains(own, name) })
+	r.Task.Journal = append(r.Task.Journal, &Entry{
+		Kind: kindBegin, Name: wait.Name, Call: wait.Call, After: wait.After, Fingerprint: wait.Fingerprint, Signal: strings.Join(names, ", "),
+	})
 }
 
 // RecordingOf takes a *quorus.Run. It returns nil if the step has not begun. Package quorus sets it.
