@@ -103,6 +103,8 @@ class Function:
             case {"end_child": value}:
                 (child,) = (child for child in Facts(self).child_runs if child["input"] == value)
                 self.cluster.call("LifecycleService/SignalRun", run_id=child["run_id"], name="end", signal_id="end")
+            case {"runs": "resume"}:
+                self.resume()
             case {"runs": command, "refused": reason}:
                 ended = run([str(PROGRAMS / "quorus"), "runs", *command.split(), self.run_id], self.cluster.variables)
                 assert ended.returncode != 0 and reason in ended.stderr, f"{command}: {ended.stdout}{ended.stderr}"
@@ -153,6 +155,14 @@ class Function:
     def signal(self, name, value):
         fields = {"name": name, "payload": value, "signal_id": self.suite.name("signal")}
         self.cluster.call("LifecycleService/SignalRun", run_id=self.run_id, **fields)
+
+    def resume(self):
+        """Ends the back-off of a blocked function, unless that has passed and the run has ended."""
+        try:
+            self.cluster.call("LifecycleService/ResumeRun", run_id=self.run_id)
+        except RuntimeError as error:
+            if "RUN_ENDED" not in str(error):
+                raise
 
     def signal_with_start(self, name, signal_id, value):
         arguments = ["signal-with-start", self.run_id, self.run_id, name, signal_id]

@@ -45,7 +45,7 @@ def test_a_hundred_sleeping_functions_outlive_a_bad_deploy(mortal, library, roll
         """Spares the back-off, which grows each time that the bad worker gets a task."""
         blocked = [one for one in functions if Facts(one).blocked_attempts]
         for one in blocked:
-            mortal.cluster.call("LifecycleService/ResumeRun", run_id=one.run_id)
+            one.resume()
         return all(Facts(one).status != "running" for one in functions)
 
     with worker(good):
