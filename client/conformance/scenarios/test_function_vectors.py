@@ -37,7 +37,10 @@ def play_all(suite, library, vectors):
                 threads = stack.enter_context(ThreadPoolExecutor(len(members)))
                 plays |= {vector["name"]: threads.submit(play, vector, crew) for vector in members}
         threads = stack.enter_context(ThreadPoolExecutor(AT_ONCE))
-        plays |= {vector["name"]: threads.submit(play, vector) for vector in vectors if not fate_of_worker(vector)}
+        others = [vector for vector in vectors if vector["name"] not in plays and not vector.get("alone")]
+        plays |= {vector["name"]: threads.submit(play, vector) for vector in others}
+    with ThreadPoolExecutor(1) as thread:
+        plays |= {vector["name"]: thread.submit(play, vector) for vector in vectors if vector.get("alone")}
     return plays
 
 
