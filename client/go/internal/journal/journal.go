@@ -94,7 +94,7 @@ func Invalid(format string, args ...any) *Mistake {
 }
 
 func orderChanged(format string, args ...any) *Mistake {
-	const remedy = "; all attempts must make the same calls in the same order. Run the earlier code again, or start a new run"
+	const remedy = "; all attempts must make the same calls in the same order. Run the earlier code again, or guard the change with quorus.Patched"
 	return &Mistake{Type: "StepOrderChanged", Message: fmt.Sprintf(format, args...) + remedy}
 }
 

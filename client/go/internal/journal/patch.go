@@ -52,7 +52,7 @@ func (j *Journal) decidePatch(c *call, name string) bool {
 		}
 	}
 	j.recordPending(c.branch)
-	j.add(&Entry{Kind: kindPatch, Name: name, StartedAt: timestamppb.New(j.config.Now())})
+	j.add(&Entry{Kind: kindPatch, Name: name, After: uint32(j.got), StartedAt: timestamppb.New(j.config.Now())})
 	j.barrier = len(j.entries)
 	j.advance()
 	return true
