@@ -2,8 +2,9 @@
 
 import contextlib
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
-from itertools import groupby
+from itertools import groupby, pairwise
 
 import pytest
 from player import Crew, Facts, Function
@@ -22,6 +23,10 @@ def started(suite, library, calls, **fields):
     one = function(suite, library, calls, **fields)
     one.start()
     return one
+
+
+def laps(times):
+    return ", ".join(f"{end - begin:.0f} s" for begin, end in pairwise(times))
 
 
 @pytest.fixture
@@ -112,11 +117,14 @@ def test_a_thousand_children_start_once_while_workers_and_leaders_die(mortal, li
     parent.wait_for({"children": [[number, "succeeded"] for number in range(1, 1001)]})
 
 
-def test_five_thousand_signals_are_received_once_and_in_order(mortal, library, crew):
+def test_five_thousand_signals_are_received_once_and_in_order(mortal, library, crew, record_property):
     receives = {"repeat": 50, "calls": [{"receive": ["number"], "note": True}]}
     receiver = started(mortal, library, [receives, {"publish": "status", "value": "open"}, {"continue": 99}])
+    times = [time.monotonic()]
     for number in range(1, 5001):
         receiver.signal("number", number)
+        if number % 1000 == 0:
+            times.append(time.monotonic())
         if number % 50 == 0 and number > 200:
             # The function may lag behind, but not up to the limit for unread signals.
             until("the function keeps up", lambda number=number: receiver.has_reached(round=number // 50 - 4))
@@ -125,6 +133,7 @@ def test_five_thousand_signals_are_received_once_and_in_order(mortal, library, c
             crew.kill()
         if number % 1000 == 733:
             mortal.cluster.kill_leader()
+    record_property("figures", f"each 1,000 signals: {laps(times)}")
     receiver.wait_for({"status": "succeeded", "unread": 0})
     # The step that notes a signal may be called again. A signal that came twice would push out the last one.
     assert [note for note, _ in groupby(Facts(receiver).notes)] == [f"got {number}" for number in range(1, 5001)]
@@ -147,13 +156,16 @@ def test_fifty_callers_start_one_run_and_get_their_own_replies(mortal, library, 
     assert len(mortal.cluster.call("RunService/ListRuns", workflow=server.run_id)["runs"]) == 1
 
 
-def test_a_function_outlasts_ten_thousand_rounds_and_the_size_limits(mortal, library, crew):
+def test_a_function_outlasts_ten_thousand_rounds_and_the_size_limits(mortal, library, crew, record_property):
     if library != next(one for one in mortal.libraries if one.name != "rust"):
         pytest.skip("one library is enough for a property of the nodes")
     # All results together are larger than a journal and a run may be.
     endless = started(mortal, library, [{"step": "work", "bytes": 2000}, {"continue": 10_100}, {"receive": ["early"]}])
     endless.signal("early", 1)
+    times = [time.monotonic()]
     for number in range(100, 10_101, 100):
         until(f"round {number} has begun", lambda number=number: endless.has_reached(round=number))
+        times.append(time.monotonic())
+    record_property("figures", f"each 1,000 rounds: {laps(times[::10])}")
     endless.wait_for({"status": "succeeded", "output": [None, None, {"name": "early", "value": 1}]})
     assert len(Facts(endless).notes) == 10_101
