@@ -25,7 +25,7 @@ class Past:
 
     Attributes:
         fields: Those of its ``Task`` that are known.
-        waiting: The event of the single wait at which it sleeps. That wait has no entry yet.
+        waiting: The event of its suspension, while it sleeps.
     """
 
     run_id: str
@@ -63,8 +63,8 @@ async def past_of(session: Session, run_id: str, uid: str, step: str) -> Past | 
             continue
         kind = word(event, "type")
         if kind in ("attempt_ended", "step_journaled", "step_ended"):
-            is_single = event.outcome == "suspended" and event.journal.call and not event.journal.begin
-            past.waiting = event if is_single and (state is None or state.journal.length == len(entries)) else None
+            is_current = state is None or state.journal.length == len(entries)
+            past.waiting = event if event.outcome == "suspended" and is_current else None
         if event.outcome == "continued" or (kind in _WITH_INPUT and (not given or event.HasField("payload"))):
             given, rounds = event, rounds + (event.outcome == "continued")
     if given is None:

@@ -134,8 +134,8 @@ class Journal:
             is_needed = is_once or is_first or (options.repairable and bool(undo))
             call.needs_begin = has_effect and is_needed and self._has_begins
             self._rules.make(call)
-            if wait and wait.child and call.is_new and not call.begin and (options.repairable or is_started):
-                self._check_child(wait.child)
+            if call.is_new and not call.begin:
+                self._check_definition(call)
             if is_started:
                 self._rules.start(call)
                 self._pump()
@@ -188,7 +188,6 @@ class Journal:
                 raise self.mistake
 
     def _check(self, kind: Kind, name: str, undo: str) -> None:
-        task = self._job.task
         if self._older is None or self._has_own_checkpoint:
             self.fail(
                 "InvalidStep",
@@ -199,14 +198,18 @@ class Journal:
             self.fail("InvalidStep", f"`{name}` waits, publishes or has an undo, which needs {self._needed(5)}")
         if undo and undo not in self._undo:
             self.fail("InvalidStep", f"`{undo}` undoes `{name}`, so declare it: @worker.task(undo=[{undo}])")
-        if undo and not task.has_compensation:
-            remedy = f'compensate: {{task: {{type: {task.type}.undo}}, with: "${{self.with}}"}}'
-            self.fail("InvalidStep", f"`{name}` has an undo, so the step `{task.step}` needs `{remedy}`. {_MIGRATE}")
 
-    def _check_child(self, name: str) -> None:
-        task = self._job.task
-        if self._has_begins and name not in task.children:
-            self.fail("InvalidStep", f"`{name}` is not among the `children` of the step `{task.step}`. {_MIGRATE}")
+    def _check_definition(self, call: Call) -> None:
+        """Fail if a new call needs what the run's version of the workflow lacks."""
+        task, child = self._job.task, call.wait.child if call.wait else ""
+        if call.undo and not task.has_compensation:
+            remedy = f'compensate: {{task: {{type: {task.type}.undo}}, with: "${{self.with}}"}}'
+            self.fail(
+                "InvalidStep", f"`{call.name}` has an undo, so the step `{task.step}` needs `{remedy}`. {_MIGRATE}"
+            )
+        # For other functions, the node refuses the child with the failure that they know.
+        if child and (self._job.options.repairable or call.is_started) and child not in task.children:
+            self.fail("InvalidStep", f"`{child}` is not among the `children` of the step `{task.step}`. {_MIGRATE}")
 
     def need_format(self, why: str) -> None:
         """Fail unless the cluster takes all kinds of entries."""

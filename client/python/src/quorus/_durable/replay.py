@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from quorus._client import background
 from quorus._client.blocking import Client, RunHandle
@@ -14,9 +14,10 @@ from quorus._durable.entries import FORMAT, NULL, Entry, Options
 from quorus._durable.history import Past, past_in_file, past_of
 from quorus._durable.marks import Mark
 from quorus._durable.memory import Memory, World, execute
+from quorus._durable.recorded import Recorded
 from quorus._encryption import Cipher, Encryption, cipher_of
 from quorus._errors import ConfigError
-from quorus._proto import v1
+from quorus._proto import Message, v1
 from quorus._secrets.mask import Mask
 from quorus._values import Payload, encode, name_of
 from quorus._worker.handler import Handler
@@ -97,6 +98,8 @@ def _first_misfit(
     handler = Handler(function, undo=[undo_name(one) for one in declared.undo] if declared else ())
     if given is None and handler.takes_input:
         raise ConfigError(f"the input of {past.run_id} is not recorded there; pass it: replay(..., input=VALUE)")
+    if any(entry.call and not entry.fingerprint for entry in past.journal):
+        raise ConfigError(f"the journal of {past.run_id} has no fingerprints; read it from a node of 0.5.0 or later")
     given, checkpoint = given or NULL, past.checkpoint
     if cipher:
         given, checkpoint = cipher.decrypt(given), checkpoint and cipher.decrypt(checkpoint)
@@ -106,21 +109,25 @@ def _first_misfit(
     task = v1.Task(run_id=past.run_id, format=FORMAT, has_journal=True, has_compensation=True, **past.fields)
     task.children.extend(map(child_name, declared.children if declared else ()))
     key = cipher.fingerprint_key if cipher else b""
-    for waiting in _open_waits(past):
+    for waiting in _open_waits(past.waiting, journal):
         job = Job(task, given, checkpoint, Mask(), [*journal, *waiting], (), key, options, only_replays=True)
         if isinstance(ended := execute(handler, job, Memory(World(time.time()))), Blocked):
             return ended
     return None
 
 
-def _open_waits(past: Past) -> Iterator[list[Entry]]:
-    """Yield the wait at which a function sleeps as a call that has begun, once for each signal that may end it."""
-    if past.waiting is None:
+def _open_waits(event: Message | None, journal: Sequence[Entry]) -> Iterator[list[Entry]]:
+    """Yield the wait at which a function sleeps as a call that has begun, once for each signal that may end it.
+
+    Of several waits, the event names only the first, with the signals of all.
+    """
+    entry = event and wire.entry_from(event.journal, None)
+    begun = {(slot.entry.call, slot.entry.name) for slot in Recorded(journal).open}
+    if not event or not entry or not entry.call or (entry.call, entry.name) in begun:
         yield []
         return
-    entry = wire.entry_from(past.waiting.journal, None)
     mark = Mark.unpack(entry.fingerprint)
     entry = dataclasses.replace(entry, kind="begin", fingerprint=mark._replace(is_wait=True).pack() if mark else b"")
-    is_child = not past.waiting.signal and not past.waiting.HasField("due_at")
-    for signal in past.waiting.signal.split(", "):
+    is_child = not event.signal and not event.HasField("due_at")
+    for signal in sorted(set(event.signal.split(", ")) & set(entry.name.split(", "))) or [""]:
         yield [dataclasses.replace(entry, signal=signal, child=entry.name if is_child else "")]
