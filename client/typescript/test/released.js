@@ -1,4 +1,4 @@
-// The function of released.json. Version 0.4.0 wrote that journal, so this code must not change.
+// The function of released.json. The library wrote that journal before format 6, so this code must not change.
 
 import { setTimeout as sleep } from "node:timers/promises";
 

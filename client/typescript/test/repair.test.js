@@ -41,7 +41,7 @@ test("an error for tasks or of a step fails a repairable function", async () => 
     throwing(new TaskError("Declined")),
     (ctx) => ctx.step("a", throwing(new Error("away"))),
     (ctx) => ctx.step("a", throwing(new TypeError("fetch failed"))),
-    (ctx) => Promise.any([ctx.step("a", throwing(new Error("away")))]),
+    (ctx) => Promise.any(["a", "b"].map((name) => ctx.step(name, throwing(new Error("away"))))),
   ];
   for (const fail of failures) {
     const { status, undone } = await repairable((ctx) => charge(ctx).then(() => fail(ctx)));

@@ -39,7 +39,13 @@ test("a receive that has lost a race takes no signal", async () => {
             .finally(() => {}),
         ),
       ),
-    mixed: (ctx) => Promise.race([new Promise(() => {}), ctx.receive("a"), { then() {} }, ctx.receive("b")]),
+    mixed: (ctx) =>
+      Promise.race([
+        new Promise(() => {}),
+        ctx.receive("a"),
+        new (class extends Promise {})(() => {}),
+        ctx.receive("b"),
+      ]),
     inBranches: (ctx) => {
       let decide;
       const decided = new Promise((resolve) => (decide = resolve));

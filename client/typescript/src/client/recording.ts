@@ -1,6 +1,7 @@
 // Reads what an attempt of a function would get from the history of its run.
 
 import type { Entry } from "../durable/entry.js";
+import { identityOf } from "../durable/matching.js";
 import { entryOf } from "../durable/messages.js";
 import type { Encryption } from "../encryption.js";
 import { ApiError, ConfigurationError } from "../errors.js";
@@ -62,8 +63,16 @@ export async function readRecording(session: Session, run: Run, named: string | 
 
 /** The wait of a suspended function will get an entry, so new code must make that call, too. It counts like a BEGIN. */
 export function withOpenWait(journal: Entry[], waiting: Entry | undefined): Entry[] {
-  // Of several waits, nodes show only a name.
-  return waiting?.call && waiting.after <= journal.length ? [...journal, { ...waiting, kind: "begin" }] : journal;
+  if (!waiting?.call || waiting.after > journal.length) return journal;
+  const identity = identityOf(waiting);
+  if (journal.some((entry) => entry.kind === "begin" && identityOf(entry) === identity)) return journal;
+  // Of several waits, nodes show the first, with the signals of all.
+  const own = new Set(waiting.name.replace(/^receive /, "").split(", "));
+  const signal = (waiting.signal ?? "")
+    .split(", ")
+    .filter((name) => own.has(name))
+    .join(", ");
+  return [...journal, { ...waiting, kind: "begin", signal }];
 }
 
 function onlyFunction({ runId, steps }: Run): string {
