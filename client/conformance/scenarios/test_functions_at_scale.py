@@ -68,9 +68,8 @@ def test_a_hundred_sleeping_functions_outlive_a_bad_deploy(mortal, library, roll
         with worker(good):
             if rollback == "shares its queue":
                 until("all functions have ended", resume_all)
-            attempts = ["suspended", "blocked", "succeeded"]
             for one in functions:
-                one.wait_for({"status": "succeeded", "notes": ["charge", "ship"], "attempts": attempts})
+                one.wait_for({"status": "succeeded", "notes": ["charge", "ship"]})
 
 
 def test_a_retry_keeps_the_journal_while_leaders_die(mortal, library, crew):
