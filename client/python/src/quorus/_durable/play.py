@@ -330,7 +330,7 @@ class _Run:
         while (due := self._move_children()) < math.inf:
             yield due
         for position, (begun, child) in self._children.items():
-            if position and begun.undo and isinstance(child.ended, Payload):
+            if position and isinstance(child.ended, Payload):
                 self.memory.journal.append(_end_of_child(begun, position, child))
         self._children.clear()
 
