@@ -123,7 +123,7 @@ until_run slot-1 running
 start single-file slot-2 --input '{"service": "api"}'
 start items items --input '{"hosts": ["a", "b", "c"]}'
 start letters letters
-start rounds rounds
+start endless endless
 start long long
 start again again
 start costly budget
@@ -262,6 +262,13 @@ if ((format >= 6)); then
     until_step amended page awaiting
     quietly runs skip amended check --reason "done by hand"
     until_true "run amended stays held" has_event amended attention_requested 2
+    # A function in its second round, which waits for a child run or a signal.
+    "$programs/quorus-chaos" conformance worker --queue rounds >"$work/rounds.log" 2>&1 &
+    children+=($!)
+    start endless endless
+    until_step endless main awaiting
+    until_true "the child of run endless has started" has_event endless child_started
+    kill $!
     start once once
     until_step once pay leased
     start routed routed

@@ -239,7 +239,7 @@ fn may_have_acted(attempt: &Attempt<'_>, is_own: bool) -> bool {
     let did_nothing = attempt.ended.and_then(|ended| ended.failure.as_ref()).is_some_and(|failure| failure.nothing_done);
     match attempt.outcome() {
         "abandoned" => true,
-        "suspended" => false,
+        "suspended" | "continued" => false,
         _ => is_own && !did_nothing,
     }
 }

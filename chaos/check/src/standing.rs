@@ -85,15 +85,26 @@ pub(super) enum Waits<'e> {
 /// The open steps of a run, what each waits for, and the event since which it waits.
 pub(super) fn open<'e>(run: &RunView<'e>) -> Vec<(&'e str, Waits<'e>, &'e HistoryEvent)> {
     let mut open: BTreeMap<&str, (Waits<'e>, &'e HistoryEvent)> = BTreeMap::new();
+    let mut begun: BTreeMap<&'e str, &str> = BTreeMap::new();
     for event in &run.record.events {
         let step = event.step.as_str();
         let waits = match event.r#type() {
             EventType::StepQueued | EventType::PoolChanged => Waits::Worker,
             EventType::StepLeased => Waits::Outcome { attempt: event.attempt, token: event.token },
             EventType::AttemptEnded if !event.signal.is_empty() => Waits::Somebody,
+            // A function goes on beside such a child run. It may wait for it later.
+            EventType::ChildRequested if event.journal.is_some() => {
+                begun.insert(&event.child_run_uid, step);
+                continue;
+            }
+            EventType::ChildEnded if event.journal.is_some() => {
+                begun.remove(event.child_run_uid.as_str());
+                continue;
+            }
             EventType::AttemptEnded => due_ms(event).map_or(Waits::Nothing, Waits::Time),
             EventType::StepWaiting | EventType::ScopeRetried => Waits::Time(due_ms(event).unwrap_or(0)),
             EventType::StepAwaiting => Waits::Somebody,
+            EventType::StepClosing => Waits::Nothing,
             EventType::ScopeStarted | EventType::ScopeReopened => Waits::Inside,
             EventType::ChildRequested | EventType::ChildCompensationRequested => Waits::Child(&event.child_run_uid),
             EventType::StepEnded | EventType::StepReopened => {
@@ -104,7 +115,10 @@ pub(super) fn open<'e>(run: &RunView<'e>) -> Vec<(&'e str, Waits<'e>, &'e Histor
         };
         open.insert(step, (waits, event));
     }
-    open.into_iter().map(|(step, (waits, event))| (step, waits, event)).collect()
+    let child_of = |step: &str| begun.iter().find(|(_, of)| **of == step).map(|(uid, _)| Waits::Child(uid));
+    open.into_iter()
+        .map(|(step, (waits, event))| (step, child_of(step).filter(|_| waits == Waits::Nothing).unwrap_or(waits), event))
+        .collect()
 }
 
 /// True if the last pause in these events was not followed by a resume.

@@ -128,6 +128,10 @@ mutants! {
     /// The leader proposes the changes of a commit one by one.
     HalfCommit: "half-commit", ["I22"];
 
+    // Durable functions.
+    /// The child runs that a function starts side by side get the same uid.
+    ChildrenShareUid: "children-share-uid", ["I16"];
+
     // Schedules and keys.
     /// A time of a schedule that is caught up after an outage gets two runs.
     ScheduleFiresTwice: "schedule-fires-twice", ["I25"];

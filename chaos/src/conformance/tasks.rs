@@ -47,6 +47,7 @@ pub(super) fn register(worker: WorkerBuilder) -> WorkerBuilder {
         .register("block", block)
         .register("steps", steps)
         .register("durable", durable)
+        .register("rounds", rounds)
 }
 
 async fn bench(context: TaskContext) -> Result<Output, TaskError> {
@@ -140,6 +141,18 @@ async fn durable(context: TaskContext) -> Result<Value, TaskError> {
         results.push(result);
     }
     Ok(json!(results))
+}
+
+/// For the golden data: continues once, starts the child run that its input names, and waits for that or a signal.
+async fn rounds(context: TaskContext) -> Result<Value, TaskError> {
+    context.make_repairable();
+    let workflow: String = context.input()?;
+    if context.task().round == 0 {
+        return Err(context.continue_with(&workflow));
+    }
+    let child = context.start_child(&workflow, &json!({})).await?;
+    context.first(&[child], &["go"], None).await?;
+    Ok(Value::Null)
 }
 
 /// A text that can be compressed no more than base64.

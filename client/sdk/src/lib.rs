@@ -61,8 +61,8 @@ pub use quorus_proto::v1;
 pub use quorus_secrets::Secrets;
 pub use tls::Tls;
 pub use worker::{
-    CancelReason, Cancellation, CheckpointError, First, LeaseLost, Output, Price, PriceError, Received, StartedChild, TaskContext, TaskError, Worker,
-    WorkerBuilder, WorkerError,
+    CancelReason, Cancellation, CheckpointError, First, LeaseLost, Output, Price, PriceError, Received, StartedChild, TaskContext,
+    TaskError, Worker, WorkerBuilder, WorkerError,
 };
 
 #[doc(hidden)]

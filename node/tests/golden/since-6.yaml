@@ -78,3 +78,17 @@ api_version: quorus/v1
 kind: Notifier
 metadata: {name: foresees}
 spec: {on: [at_risk], match: "run.workflow == 'unserved'", to: [{http: {url: "http://127.0.0.1:9/"}}]}
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: endless}
+spec:
+  steps:
+    - {id: main, task: {type: rounds, queue: rounds, children: [sleeper]}, with: sleeper}
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: sleeper}
+spec:
+  steps:
+    - {id: sleep, wait: {for: 1000h}}

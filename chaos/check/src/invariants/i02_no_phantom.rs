@@ -125,7 +125,8 @@ fn executions(joined: &Joined<'_>, findings: &mut Findings) {
             };
             findings.expect(granted.is_some(), || Counterexample::new(name(), summary()).step(*step).with(execution.testimony()));
             if let Some(granted) = granted {
-                same_input(execution, inputs.get(&granted.generation).map(String::as_str), &name, step, findings);
+                let of_round = run.and_then(|run| input_of_round(run, step, granted.leased));
+                same_input(execution, of_round.as_ref().or(inputs.get(&granted.generation)).map(String::as_str), &name, step, findings);
             }
         }
     }
@@ -137,6 +138,13 @@ fn same_input(execution: &Execution<'_>, recorded: Option<&str>, name: &impl Fn(
     findings.expect(recorded == given, || {
         Counterexample::new(name(), "a worker got another input than was recorded").step(step).with(execution.testimony())
     });
+}
+
+/// The digest of the input with which a function has continued before this lease.
+fn input_of_round(run: &RunView<'_>, step: &str, leased: &quorus_proto::v1::HistoryEvent) -> Option<String> {
+    let earlier = run.steps.get(step)?.events.iter().rev().map(|(_, event)| event).filter(|event| event.sequence < leased.sequence);
+    let mut of_generation = earlier.take_while(|event| event.r#type() != EventType::StepReopened);
+    of_generation.find(|event| event.outcome == "continued").map(|event| content_digest(event.payload.as_ref()))
 }
 
 /// The digest of a step's recorded input, by generation.

@@ -77,7 +77,7 @@ fn ending(joined: &Joined<'_>, run: &RunView<'_>, view: &StepView<'_>, attempt: 
             let holds = is_planned || view.request_to_stop(attempt).is_some();
             findings.expect_or_excuse(holds, || lease().end_of_holder(), || wrong("a healthy worker gave its task back"));
         }
-        "failed" | "timed_out" | "suspended" => findings.look(),
+        "failed" | "timed_out" | "suspended" | "blocked" | "continued" => findings.look(),
         _ => findings.expect(next.is_none(), || wrong("the step was granted again without a reported failure")),
     }
 }

@@ -63,7 +63,12 @@ fn stopped_first(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings
         let Some(undo) = joined.executions(run.uid(), &granted.step).iter().find(|undo| undo.token == granted.token) else { continue };
         let is_earlier = |event: &&HistoryEvent| event.sequence < granted.sequence;
         let has_ended = |asked: &&HistoryEvent| {
-            run.of_type(EventType::ChildEnded).filter(is_earlier).any(|end| end.step == asked.step && end.sequence > asked.sequence)
+            let mut ends = run.of_type(EventType::ChildEnded).filter(is_earlier);
+            ends.any(|end| {
+                end.step == asked.step
+                    && end.sequence > asked.sequence
+                    && (end.journal.is_none() || end.child_run_uid == asked.child_run_uid)
+            })
         };
         let children =
             run.of_type(EventType::ChildRequested).filter(has_ended).filter_map(|asked| joined.uids.get(asked.child_run_id.as_str()));
@@ -157,7 +162,7 @@ impl<'e> Undoing<'_, 'e> {
         let has_unknown_result = |step: &crate::record::StepShape| step.at_most_once || matches!(step.kind.as_str(), "http" | "emit");
         let certain = match event.outcome.as_str() {
             "failed" => !nothing_done,
-            "timed_out" | "abandoned" | "suspended" => true,
+            "timed_out" | "abandoned" | "suspended" | "blocked" | "continued" => true,
             "released" if self.run.planned(&event.step).is_some_and(has_unknown_result) => true,
             "cancelled" => false,
             _ => return,

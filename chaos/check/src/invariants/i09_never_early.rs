@@ -93,7 +93,11 @@ fn fired(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>
     for (_, event) in &view.events {
         match event.r#type() {
             EventType::StepWaiting | EventType::ScopeRetried => armed = Some(event),
-            EventType::AttemptEnded => armed = Some(*event),
+            // A person may end the pause of a blocked function.
+            EventType::AttemptEnded => armed = Some(*event).filter(|event| event.outcome != "blocked"),
+            EventType::ChildRequested if event.journal.is_some() => {}
+            // A function gets the end of a child run that came earlier, or is cancelled and tidies up.
+            EventType::StepJournaled if event.journal.as_ref().is_some_and(|entry| is_not_of_time(entry)) => armed = None,
             // An operator or a cancel ended the step, so its timer did not fire.
             EventType::StepEnded if event.step_status() != quorus_proto::v1::StepStatus::Succeeded => armed = None,
             // A function got what it waited for.
@@ -123,6 +127,10 @@ fn fired(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>
                 .with([joined.clock.event(event)])
         });
     }
+}
+
+fn is_not_of_time(entry: &quorus_proto::v1::JournalEntry) -> bool {
+    !entry.child_run_id.is_empty() || entry.kind() == quorus_proto::v1::JournalKind::Stop
 }
 
 /// True if a repair has reopened the step between the two events.
@@ -299,7 +307,8 @@ fn recorded_right(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &Ste
                 .with([clock.event(attempt.leased)])
                 .with(execution.testimony())
         });
-        let reported = attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "succeeded" | "failed" | "released" | "suspended"));
+        let reported =
+            attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "succeeded" | "failed" | "released" | "suspended" | "continued"));
         let (Some(ended), Some(end)) = (reported, execution.end) else { continue };
         let behind = signed(end.mono_us) - clock.at_us(ended);
         findings.expect(behind <= slack, || {

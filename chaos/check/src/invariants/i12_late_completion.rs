@@ -40,8 +40,9 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         let view = joined.runs.get(run_uid.as_str()).and_then(|run| run.steps.get(step.as_str()));
         let attempts = view.map_or(&[][..], |view| view.attempts.as_slice());
         let attempt = attempts.iter().find(|attempt| attempt.leased.attempt == *number && attempt.leased.token == *token);
-        let by_worker =
-            attempt.is_some_and(|attempt| matches!(attempt.outcome(), "succeeded" | "failed" | "released" | "suspended" | "cancelled"));
+        let by_worker = attempt.is_some_and(|attempt| {
+            matches!(attempt.outcome(), "succeeded" | "failed" | "released" | "suspended" | "blocked" | "continued" | "cancelled")
+        });
         let forgotten = || {
             let (view, attempt) = view.zip(attempt).filter(|_| !accepted)?;
             let answered_us = operation.acked_us().saturating_add(joined.clock.slack_us);

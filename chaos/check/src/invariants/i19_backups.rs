@@ -89,7 +89,10 @@ fn misfit(parent: &RecordedRun, child: &RecordedRun, restored: &Runs<'_>) -> Opt
         parent.events.iter().find(|event| event.r#type() == EventType::ChildRequested && event.child_run_uid == child.run_uid)?;
     // The step may request another child later.
     let later = parent.events.iter().filter(|event| event.sequence > requested.sequence && event.step == requested.step);
-    let later: Vec<&HistoryEvent> = later.take_while(|event| event.r#type() != EventType::ChildRequested).collect();
+    let later: Vec<&HistoryEvent> = match requested.journal {
+        Some(_) => later.filter(|event| event.child_run_uid == child.run_uid).collect(),
+        None => later.filter(|event| event.journal.is_none()).take_while(|event| event.r#type() != EventType::ChildRequested).collect(),
+    };
     let of_parent = |kind: EventType| later.iter().copied().find(|event| event.r#type() == kind);
     let of_child = |kind: EventType| child.events.iter().find(|event| event.r#type() == kind);
     let has = |run: &RecordedRun, event: &HistoryEvent| {

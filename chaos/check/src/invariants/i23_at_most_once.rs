@@ -59,7 +59,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
                 },
             );
         }
-        if !execution.effects.is_empty() && !matches!(attempt.outcome(), "succeeded" | "failed" | "suspended") {
+        if !execution.effects.is_empty() && !matches!(attempt.outcome(), "succeeded" | "failed" | "suspended" | "continued") {
             findings.look();
             unknown.insert(place, execution);
         }
@@ -73,7 +73,7 @@ fn is_marked(run: &RunView<'_>, step: &str) -> bool {
 
 fn may_go_on(attempt: &Attempt<'_>) -> bool {
     let did_nothing = attempt.ended.and_then(|ended| ended.failure.as_ref()).is_some_and(|failure| failure.nothing_done);
-    attempt.outcome() == "suspended" || (attempt.outcome() == "failed" && did_nothing)
+    matches!(attempt.outcome(), "suspended" | "continued") || (attempt.outcome() == "failed" && did_nothing)
 }
 
 /// A run with its step, then its parent with the step that started it, and so on.

@@ -7,7 +7,7 @@ use quorus_sdk::{
 use serde_json::json;
 
 use crate::{
-    base::{Failure, Globals, client},
+    base::{Failure, Format, Globals, client},
     output::{
         escape, render, table, term,
         text::{self, between, failure, payload, span, time},
@@ -56,14 +56,49 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     };
     let events = newest(&client, &run, &step, args.limit.unwrap_or(usize::MAX)).await?;
     term::remark_if_empty(globals, &events, &format!("step {step} has recorded nothing"));
-    term::print_as(globals, || json!({"events": events.iter().map(render::value).collect::<Vec<_>>()}), || rows(&events))
+    let mut whole = json!({"events": events.iter().map(render::value).collect::<Vec<_>>()});
+    if globals.output != Format::Table && args.limit.is_none() {
+        add_for_replay(&client, &run, &step, &mut whole).await?;
+    }
+    term::print_as(globals, || whole.clone(), || rows(&events))
+}
+
+/// Adds what a replay needs besides the entries: the round, its input, and the wait that has no entry yet.
+async fn add_for_replay(client: &Client, run: &Run, step: &str, whole: &mut serde_json::Value) -> Result<(), Failure> {
+    let (run_id, run_uid) = (run.run_id.clone(), run.run_uid.clone());
+    let mut request = v1::GetRunHistoryRequest { run_id, run_uid, page_size: PAGE as u32, ..Default::default() };
+    let round = functions(run).find(|(id, _)| *id == step).map_or(0, |(_, journal)| journal.round);
+    let (mut first_input, mut last_input, mut waiting) = (None, None, None);
+    loop {
+        let page = client.run_history(request.clone()).await?;
+        for event in page.events.into_iter().filter(|event| event.step == step) {
+            match (event.r#type(), event.outcome.as_str()) {
+                (v1::EventType::StepQueued | v1::EventType::StepLeased, _) if event.payload.is_some() => first_input = Some(event),
+                (v1::EventType::AttemptEnded, "continued") => (last_input, waiting) = (Some(event), None),
+                (v1::EventType::AttemptEnded, "suspended") => waiting = Some(event),
+                (v1::EventType::StepJournaled | v1::EventType::StepEnded, _) => waiting = None,
+                _ => {}
+            }
+        }
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    let input = if round == 0 { first_input } else { last_input };
+    whole["input"] = input.map(|event| render::value(&event)["payload"].take()).unwrap_or_default();
+    whole["round"] = round.into();
+    if let Some(event) = waiting {
+        whole["waiting"] = render::value(&event);
+    }
+    Ok(())
 }
 
 /// The newest entries of the journals of a run, for `runs describe`.
 pub(super) async fn described(globals: &Globals, run: &Run) -> Result<String, Failure> {
     let (entries_max, functions_max) = DESCRIBED;
     let mut described = String::new();
-    for (step, journal) in functions(run).take(functions_max) {
+    for (step, journal) in functions(run).filter(|(_, journal)| journal.length > 0).take(functions_max) {
         let events = newest(&client::connect(globals)?, run, step, entries_max).await?;
         let command = format!("quorus runs journal {} {}", text::shell_word(&run.run_id), text::shell_word(step));
         let cut = format!(" (the last {} of {}; `{command}` has all)", events.len(), journal.length);
@@ -84,13 +119,16 @@ pub(super) async fn warn_of_repetition(globals: &Globals, client: &Client, ids: 
         };
         let entries: u32 = run.steps.iter().filter(has_stopped).filter_map(|step| Some(step.journal.as_ref()?.length)).sum();
         if entries > 0 && run.compensation() != v1::CompensationState::Running {
-            term::remark(globals, &format!("run {id} repeats all recorded calls, with new idempotency keys; entries in its journal: {entries}"));
+            term::remark(
+                globals,
+                &format!("run {id} repeats all recorded calls, with new idempotency keys; entries in its journal: {entries}"),
+            );
         }
     }
 }
 
 fn functions(run: &Run) -> impl Iterator<Item = (&str, &v1::JournalState)> {
-    run.steps.iter().filter_map(|step| Some((step.step.as_str(), step.journal.as_deref().filter(|journal| journal.length > 0)?)))
+    run.steps.iter().filter_map(|step| Some((step.step.as_str(), step.journal.as_deref()?)))
 }
 
 /// At most `limit` of the newest entries of a journal, oldest first.

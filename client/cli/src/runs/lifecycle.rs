@@ -227,7 +227,8 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let verb = Verb { repairs: true, ..Verb::of_runs("retry", "retried", "status=failed,cancelled,needs_attention") };
             bulk::each(globals, targets, verb, |client, run| {
                 let (reason, principal) = (why.reason.clone(), why.principal(globals));
-                let request = v1::RetryRunRequest { run_id: run.run_id, reason, principal, raise_budget, keep_journal, ..Default::default() };
+                let request =
+                    v1::RetryRunRequest { run_id: run.run_id, reason, principal, raise_budget, keep_journal, ..Default::default() };
                 async move { client.retry_run(request).await.map(Some) }
             })
             .await

@@ -50,8 +50,11 @@ impl TaskContext {
             return Ok(First::Child(StartedChild { begin: end.begin }, result));
         }
         let signals: Vec<_> = signals.iter().map(|name| (*name).to_owned()).collect();
-        let own = (until.is_some() || !signals.is_empty())
-            .then(|| JournalWait { entry: None, time: until.map(|time| Time::Until(time.into())), signals });
+        let own = (until.is_some() || !signals.is_empty()).then(|| JournalWait {
+            entry: None,
+            time: until.map(|time| Time::Until(time.into())),
+            signals,
+        });
         let waits = JournalWaits { waits: own.into_iter().collect(), children: children.iter().map(|child| child.begin).collect() };
         let entry = self.suspend("first", Ok(TaskSuspended { waits: Some(waits), ..TaskSuspended::default() })).await?;
         Ok(Received::of(entry)?.map_or(First::Time, First::Signal))

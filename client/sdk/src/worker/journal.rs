@@ -8,7 +8,10 @@ use std::{
 };
 
 use quorus_lease::Stored;
-use quorus_proto::v1::{Failure, JournalAppend, JournalEntry, JournalKind, Payload, TaskContinued, TaskSuspended, task_outcome::Result as Ending, task_suspended::Time};
+use quorus_proto::v1::{
+    Failure, JournalAppend, JournalEntry, JournalKind, Payload, TaskContinued, TaskSuspended, task_outcome::Result as Ending,
+    task_suspended::Time,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Output, TaskContext, TaskError};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message as _;
-use quorus_engine::{StepState, AttentionCause, Captions, Failure, RunInfo, Timestamp};
+use quorus_engine::{AttentionCause, Captions, Failure, RunInfo, StepState, Timestamp};
 use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::definitions::{notifier::event_of, resource::short_hash};
 use quorus_node_service::captions::of_stored;

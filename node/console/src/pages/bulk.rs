@@ -160,7 +160,8 @@ impl Verb {
             Change::Resume | Change::Retry => Some(Question::text("raise_budget", "Raise each budget by", "--raise-budget")),
             _ => None,
         };
-        let journal = (change == Change::Retry).then(|| Question::check("keep_journal", "Functions go on from their journals", "--keep-journal"));
+        let journal =
+            (change == Change::Retry).then(|| Question::check("keep_journal", "Functions go on from their journals", "--keep-journal"));
         offer.questions.splice(..0, journal.into_iter().chain(own));
         offer
     }

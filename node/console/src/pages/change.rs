@@ -133,7 +133,8 @@ impl Change {
         form: Values,
         request_id: String,
     ) -> Result<(), Status> {
-        let Values { reason, principal, step, name, text, payload, raise_budget, workflow_version, no_compensate, incident, keep_journal } = form;
+        let Values { reason, principal, step, name, text, payload, raise_budget, workflow_version, no_compensate, incident, keep_journal } =
+            form;
         let mut lifecycle = api.lifecycle();
         match self {
             Self::Pause => lifecycle.pause_run(v1::PauseRunRequest { namespace, run_id, reason, principal, request_id }).await.map(drop),

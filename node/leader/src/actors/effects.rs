@@ -7,8 +7,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{
-    AttemptRef, Event, EventKind, Failure, JournalKind, Outcome, OutcomeKind, Payload, Run, RunStatus, RunUid, StepId, StepState, StepStatus, TimerKind,
-    Timestamp, Token,
+    AttemptRef, Event, EventKind, Failure, JournalKind, Outcome, OutcomeKind, Payload, Run, RunStatus, RunUid, StepId, StepState,
+    StepStatus, TimerKind, Timestamp, Token,
 };
 use quorus_node_base::observe::{handles, names};
 use quorus_node_request::{routing::RunKey, wire::journal};

@@ -62,7 +62,8 @@ fn may_owe(event: &Event) -> Option<Option<&StepId>> {
         | EventKind::ChildCancelRequested { step, .. }
         | EventKind::ChildCompensationRequested { step, .. } => Some(Some(step)),
         EventKind::FunctionChanged { step, change } => {
-            matches!(**change, FunctionChange::Child { news: ChildNews::Requested | ChildNews::CancelRequested(_), .. }).then_some(Some(step))
+            matches!(**change, FunctionChange::Child { news: ChildNews::Requested | ChildNews::CancelRequested(_), .. })
+                .then_some(Some(step))
         }
         EventKind::RunEnded { .. } | EventKind::SlotRequested { .. } => Some(None),
         _ => None,

@@ -126,7 +126,9 @@ fn describe_step(span: &mut Span, step: &StepId) {
 
 fn problem_of(outcome: &Outcome) -> Option<Problem<'_>> {
     match outcome {
-        Outcome::Failed(failure) | Outcome::TimedOut(failure) | Outcome::Blocked(failure) => Some(Problem { kind: &failure.kind, message: &failure.message }),
+        Outcome::Failed(failure) | Outcome::TimedOut(failure) | Outcome::Blocked(failure) => {
+            Some(Problem { kind: &failure.kind, message: &failure.message })
+        }
         Outcome::Abandoned(reason) => Some(Problem { kind: failure_type::ABANDONED, message: reason }),
         Outcome::Succeeded(_) | Outcome::Released(_) | Outcome::Suspended(_) | Outcome::Continued(_) | Outcome::Cancelled { .. } => None,
     }

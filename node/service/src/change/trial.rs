@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use quorus_engine::{Compensation, StepStatus, ApprovalsBehind, Command, Context, Millis, NoCredits, Plan, Principal, Rejection, Run, StepId, decide};
+use quorus_engine::{
+    ApprovalsBehind, Command, Compensation, Context, Millis, NoCredits, Plan, Principal, Rejection, Run, StepId, StepStatus, decide,
+};
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
@@ -74,7 +76,8 @@ pub fn possible_repairs(context: &ServiceContext, run: LoadedRun, plan: Arc<Plan
     let has_stopped_function = stopped_functions(&run).next().is_some();
     let trial = Trial::new(context, run, plan)?;
     let (principal, reason) = (Principal::default, String::new);
-    let can_retry = |keep_journal| trial.is_possible(&Command::Retry { principal: principal(), reason: reason(), raise_budget: 0.0, keep_journal });
+    let can_retry =
+        |keep_journal| trial.is_possible(&Command::Retry { principal: principal(), reason: reason(), raise_budget: 0.0, keep_journal });
     let can_skip = |step: StepId| trial.is_possible(&Command::Skip { step, output: None, principal: principal(), reason: reason() });
     let can_restart = |step: StepId| trial.is_possible(&Command::RestartFrom { step, principal: principal(), reason: reason() });
     let step = (!step.is_empty()).then(|| StepId::from(step));

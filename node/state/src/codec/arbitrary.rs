@@ -106,6 +106,9 @@ fn outcome() -> impl Strategy<Value = Outcome> {
         text().prop_map(Outcome::Abandoned),
         option::of(payload()).prop_map(Outcome::Released),
         journal::suspension().prop_map(|wait| Outcome::Suspended(Box::new(wait))),
+        failure().prop_map(Outcome::Blocked),
+        (option::of(payload()), any::<[bool; 2]>())
+            .prop_map(|(input, [repairable, tidies_up])| Outcome::Continued(quorus_engine::NextRound { input, repairable, tidies_up })),
         any::<bool>().prop_map(|nothing_done| Outcome::Cancelled { nothing_done }),
     ]
 }
@@ -279,6 +282,8 @@ pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
             rewinds_to,
             no_return,
             unknown_result: no_return % 2 == 1,
+            blocked: no_return / 2,
+            keeps_journals: no_return % 3 == 1,
             signals_unread,
             slot,
             parent,
@@ -380,6 +385,7 @@ pub(crate) fn step_state() -> impl Strategy<Value = StepState> {
                 pool_preemptions,
                 restores: pool / 2,
                 route: route(priority),
+                kept_generations: generation / 2,
                 usage: usage.map(Box::new),
                 journal: journal.map(Box::new),
             },
@@ -405,6 +411,7 @@ fn scope_events() -> Vec<BoxedStrategy<EventKind>> {
         (step_id(), failure(), time()).prop_map(|(step, failure, retry_at)| EventKind::ScopeRetried { step, failure, retry_at }).boxed(),
         (step_id(), any::<u32>(), any::<u32>(), any::<bool>(), any::<bool>())
             .prop_map(|(step, generation, epoch, in_doubt, keeps_child)| EventKind::StepReopened {
+                keeps_journal: epoch % 2 == 1,
                 step,
                 generation,
                 epoch,
@@ -475,6 +482,7 @@ fn life_events() -> Vec<BoxedStrategy<EventKind>> {
             .boxed(),
         (repair, option::of(step_id()), principal(), text(), any::<bool>(), option::of(failure_key().prop_map(Box::new)))
             .prop_map(|(repair, step, principal, reason, overrides, addresses)| EventKind::Repaired {
+                keeps_journals: addresses.is_some(),
                 repair,
                 step,
                 principal,
@@ -591,6 +599,6 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
     ];
     kinds.extend(scope_events());
     kinds.extend(life_events());
-    kinds.push(journal::event().boxed());
+    kinds.extend([journal::event().boxed(), journal::change().boxed()]);
     (time(), Union::new(kinds)).prop_map(|(time, kind)| Event { time, kind })
 }

@@ -65,9 +65,68 @@ fn suspension() -> quorus_engine::Suspension {
         signal: "go".into(),
         sender: "ada".into(),
         child_run_id: "child-1".into(),
+        ..Default::default()
     };
     let (time, signals) = (Some(quorus_engine::WaitTime::For(Millis(5))), vec!["go".into()]);
-    quorus_engine::Suspension { journal_length: 2, entry, time, signals, child: "ship".into(), child_input: Some(payload()) }
+    quorus_engine::Suspension { journal_length: 2, entry, time, signals, child: "ship".into(), child_input: Some(payload()), several: None }
+}
+
+/// The events and the state of a function with all that format 6 has brought.
+#[test]
+fn newer_functions_keep_their_bytes() {
+    use quorus_engine::{
+        ChildNews, FunctionChange, FunctionChild, JournalEntry, JournalKind, JournalState, NextRound, OpenWait, OpenWaits, PendingEnd,
+        Suspension,
+    };
+    let step = || quorus_engine::StepId::from("main");
+    let (child, signal_id) = ("ship".to_owned(), "s-1".to_owned());
+    let entry =
+        JournalEntry { kind: JournalKind::Begin, begin: 4, child, signal_id, repairable: true, tidies_up: true, ..suspension().entry };
+    let waits = vec![OpenWait { entry: entry.clone(), time: suspension().time, signals: vec!["go".into()] }];
+    let wait = Suspension { several: Some(OpenWaits { waits, children: vec![4] }), ..Suspension::default() };
+    let end = PendingEnd { status: StepStatus::Failed, output: Some(payload()), failure: Some(failure()), skip: Some(SkipCause::Operator) };
+    let ended = ChildNews::Ended { status: RunStatus::Failed, output: Some(payload()), failure: Some(failure()), unknown_result: true };
+    let news = [ChildNews::Requested, ChildNews::Started, ChildNews::CancelRequested("why".into()), ended];
+    let changes = news.map(|news| FunctionChange::Child { seq: 7, name: "ship".into(), uid: RunUid(9), run_id: "child-9".into(), news });
+    let forgotten = FunctionChange::SignalsForgotten(vec![(SignalKey { name: "go".into(), seq: 3 }, "s-1".into())]);
+    let changes = changes.into_iter().chain([FunctionChange::Closing(end.clone()), forgotten]);
+    let next = NextRound { input: Some(payload()), repairable: true, tidies_up: true };
+    let outcomes = [Outcome::Blocked(failure()), Outcome::Continued(next), Outcome::Suspended(Box::new(wait.clone()))];
+    let (repair, reason) = (Repair::Retry, String::new());
+    let kinds = changes
+        .map(|change| EventKind::FunctionChanged { step: step(), change: Box::new(change) })
+        .chain(outcomes.map(|outcome| EventKind::AttemptEnded { step: step(), attempt: 2, outcome, retry_at: None, in_doubt: false }))
+        .chain([
+            EventKind::StepReopened { step: step(), generation: 1, epoch: 0, in_doubt: true, keeps_child: false, keeps_journal: true },
+            EventKind::Repaired {
+                repair,
+                step: None,
+                principal: principal(),
+                reason,
+                overrides: false,
+                addresses: None,
+                keeps_journals: true,
+            },
+        ]);
+    let events: Vec<_> = kinds.map(|kind| encode_event(&Event { time: Timestamp(5), kind })).collect();
+    check("events_of_functions_v6", &events.concat());
+    let journal = JournalState {
+        wait: Some(wait),
+        joined_waits: 1,
+        polled: 2,
+        repairable: true,
+        blocked: 3,
+        tidies_up: true,
+        is_tidying: true,
+        round: 4,
+        input: Some(payload()),
+        children: vec![FunctionChild { seq: 7, entry, run: Some(ChildState { uid: RunUid(9), ..ChildState::default() }) }],
+        closing: Some(end),
+        ..JournalState::default()
+    };
+    let state = StepState { journal: Some(Box::new(journal)), kept_generations: 2, ..StepState::default() };
+    check("state_step_of_function_v6", &encode_step(state, StepValues::default()));
+    check("state_head_blocked_v6", &encode_head(&RunHead { blocked: 2, keeps_journals: true, ..RunHead::default() }, HeadNotes::default()));
 }
 
 fn principal() -> Principal {
@@ -258,8 +317,14 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         ),
         ("phase_changed_run_v1", EventKind::PhaseChanged { scope: None, phase: Phase::Finally, failure: None, deadline: None }),
         ("scope_retried_v1", EventKind::ScopeRetried { step: "canary".into(), failure: failure(), retry_at: Timestamp(5_000) }),
-        ("step_reopened_v1", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false, keeps_child: false }),
-        ("step_reopened_v2", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: true, keeps_child: false }),
+        (
+            "step_reopened_v1",
+            EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false, keeps_child: false, keeps_journal: false },
+        ),
+        (
+            "step_reopened_v2",
+            EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: true, keeps_child: false, keeps_journal: false },
+        ),
         ("scope_reopened_v1", EventKind::ScopeReopened { step: "canary".into(), step_deadline: None }),
         ("scope_reopened_v2", EventKind::ScopeReopened { step: "canary".into(), step_deadline: Some(Timestamp(1_700_000_090_000)) }),
         ("step_withheld_v1", EventKind::StepAwaiting { step: "pay".into(), step_deadline: None, restores: 2 }),
@@ -284,7 +349,10 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
                 step_deadline: Some(Timestamp(7_000)),
             },
         ),
-        ("step_reopened_v3", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false, keeps_child: true }),
+        (
+            "step_reopened_v3",
+            EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false, keeps_child: true, keeps_journal: false },
+        ),
         (
             "child_requested_v2",
             EventKind::ChildRequested {
@@ -341,6 +409,7 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         (
             "repaired_v1",
             EventKind::Repaired {
+                keeps_journals: false,
                 repair: Repair::RestartFrom,
                 step: Some("canary".into()),
                 principal: principal(),
@@ -371,6 +440,7 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         (
             "repaired_v2",
             EventKind::Repaired {
+                keeps_journals: false,
                 repair: Repair::Retry,
                 step: None,
                 principal: principal(),
@@ -423,6 +493,8 @@ fn every_kind_of_event_is_tested_and_has_its_name_in_the_api() {
         assert_eq!(shown, format!("EVENT_TYPE_{}", stored(&event).to_uppercase()), "{name}");
         golden.insert(stored(&event));
     }
+    // `newer_functions_keep_their_bytes` has this one. The API has a type for each kind of change.
+    golden.insert("function_changed".to_owned());
     assert_eq!(golden, all);
 
     let (strategy, mut runner) = (arbitrary::event(), TestRunner::deterministic());
@@ -514,7 +586,8 @@ fn state_keeps_its_bytes() {
     check("state_step_with_chunks_v5", &with(ValueAt::Chunk(3), ValueAt::Chunk(4)));
     check("state_step_v2", &encode_step(step.clone(), StepValues::default()));
     let (published, wait) = ([("status".to_owned(), 7)].into(), Some(suspension()));
-    let journal = quorus_engine::JournalState { length: 2, bytes: 300, waits: 1, last: 9, attempt: 1, published, wait };
+    let journal =
+        quorus_engine::JournalState { length: 2, bytes: 300, waits: 1, last: 9, attempt: 1, published, wait, ..Default::default() };
     check("state_step_v5", &encode_step(StepState { journal: Some(Box::new(journal)), ..step.clone() }, StepValues::default()));
     let of_attempts = StepUsage { total: usage(4.5), attempt: 2, of_attempt: usage(1.5) };
     check("state_step_v3", &encode_step(StepState { usage: Some(Box::new(of_attempts)), ..step }, StepValues::default()));

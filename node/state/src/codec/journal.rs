@@ -6,7 +6,13 @@ use quorus_engine::{
 use quorus_node_request::wire::SameName;
 use quorus_proto::log::{self, suspension::Time};
 
-use super::{CodecError, function::{end_from_proto, end_to_proto}, lifecycle::{child_from_proto, child_to_proto}, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto, status::by_number};
+use super::{
+    CodecError, failure_from_proto, failure_to_proto,
+    function::{end_from_proto, end_to_proto},
+    lifecycle::{child_from_proto, child_to_proto},
+    payload_from_proto, payload_to_proto,
+    status::by_number,
+};
 
 pub(super) fn entry_to_proto(entry: &JournalEntry) -> log::JournalEntry {
     log::JournalEntry {

@@ -14,9 +14,9 @@
 
 mod error;
 mod event;
+mod function;
 mod head;
 mod info;
-mod function;
 mod journal;
 mod lifecycle;
 mod named;

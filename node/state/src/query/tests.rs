@@ -60,6 +60,7 @@ pub(crate) fn row() -> impl Strategy<Value = RunRow> {
     let texts = (words(), words(), words(), words());
     (any::<u128>(), texts, 0u64..4, arbitrary::run_status(), labels, time(), proptest::option::of(time())).prop_map(
         |(uid, (run_id, workflow, error_type, parent), version, status, labels, started_at, ended_at)| RunRow {
+            blocked: version % 3 == 0,
             uid: RunUid(uid),
             run_id,
             workflow,

@@ -160,7 +160,8 @@ pub(super) fn carry_out(
             let kept = if keep_latest { workflow::get(&*overlay, &namespace, &name, 0)? } else { None };
             let applied = apply_workflow(overlay, at, (&namespace, &name), workflow, digest, principal, reason)?;
             if let Some(kept) = kept {
-                let reason = format!("the same as version {}, because version {} is only for starts that name it", kept.version, applied.version);
+                let reason =
+                    format!("the same as version {}, because version {} is only for starts that name it", kept.version, applied.version);
                 apply_workflow(overlay, at, (&namespace, &name), kept.workflow, kept.digest, kept.applied_by, &reason)?;
             }
             SystemAnswer::WorkflowApplied(applied)

@@ -152,6 +152,7 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     }
     if ends.contains(&ENDS_SINCE_6) {
         ask(&cluster, "runs skip amended pay --reason paid").unwrap();
+        ask(&cluster, "runs cancel endless").unwrap();
     }
     let child = ask(&cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
     ask(&cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();

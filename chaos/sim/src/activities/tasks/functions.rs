@@ -9,7 +9,7 @@ use quorus_sdk::{TaskContext, TaskError, WorkerBuilder};
 use quorus_workload::tasks::LedgerWriter;
 use serde_json::{Value, json};
 
-use super::{Witness, interrupted, worker_kills};
+use super::{Witness, interrupted, several, worker_kills};
 use crate::{
     activities::{Activity, Caller, Driver, data::retention, shape, step, workflow},
     plan::FaultKind,
@@ -21,7 +21,7 @@ use crate::{
 /// Each workflow with its `on_crash`, and whether the last step of its function fails.
 const WORKFLOWS: [(&str, &str, bool); 3] =
     [("function", "retry", false), ("function-once", "fail", false), ("function-failing", "retry", true)];
-const CHILD: &str = "double";
+pub(super) const CHILD: &str = "double";
 const STEP_TIME: Duration = Duration::from_secs(3);
 const WAIT_MS: u64 = 2_000;
 
@@ -95,7 +95,7 @@ impl Activity for Functions {
             workflow(name, &format!("{}steps: [{{id: main, {task}, {rest}}}]", self.retention))
         });
         let child = format!("{}steps: [{{id: rest, wait: {{for: 300ms}}}}], output: '${{input.n * 2}}'", self.retention);
-        [workflow(CHILD, &child)].into_iter().chain(functions).collect()
+        [workflow(CHILD, &child)].into_iter().chain(functions).chain(several::definitions(&self.retention)).collect()
     }
 
     fn shapes(&self) -> Vec<Shape> {
@@ -103,7 +103,11 @@ impl Activity for Functions {
             let main = StepShape { compensated: true, attempts_max: 2, at_most_once: on_crash == "fail", ..step("main", "task", &[]) };
             shape(name, vec![main], if fails { "RUN_STATUS_FAILED" } else { "RUN_STATUS_SUCCEEDED" })
         });
-        [shape(CHILD, vec![step("rest", "wait", &[])], "RUN_STATUS_SUCCEEDED")].into_iter().chain(functions).collect()
+        [shape(CHILD, vec![step("rest", "wait", &[])], "RUN_STATUS_SUCCEEDED")]
+            .into_iter()
+            .chain(functions)
+            .chain(several::shapes())
+            .collect()
     }
 
     fn faults(&self, scene: &Scene) -> Vec<(Duration, Duration, FaultKind)> {
@@ -113,6 +117,7 @@ impl Activity for Functions {
     fn register(self: Arc<Self>, worker: WorkerBuilder, _: &LedgerWriter) -> WorkerBuilder {
         let other = self.clone();
         worker
+            .register(several::WORKFLOW, several::function)
             .register("function", move |context: TaskContext| self.clone().function(context))
             .register("function.undo", move |context: TaskContext| other.clone().undo(context))
     }
@@ -125,7 +130,10 @@ impl Activity for Functions {
                 let run_id = format!("{name}-{number}");
                 caller.start(name, &run_id, json!({"is_failing": fails, "doubled": 2 * number})).await;
                 // The signal comes before or after the function waits for it.
-                caller.pause(6_000).await;
+                if dice.percent(60) {
+                    several::start(&caller, number).await;
+                }
+                caller.pause(4_000).await;
                 caller.signal(&run_id, "go", &format!("signal-{run_id}"), Some(json!(number))).await;
                 caller.pause(5_000).await;
                 if dice.percent(20) {

@@ -5,6 +5,7 @@ pub(super) mod functions;
 pub(super) mod long;
 pub(super) mod misbehaving;
 pub(super) mod once;
+mod several;
 pub(super) mod stops;
 pub(super) mod usual;
 

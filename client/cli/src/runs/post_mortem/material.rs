@@ -214,7 +214,10 @@ async fn history(client: &Client, run: &RunName) -> Result<Vec<Event>, Error> {
 /// False for events that only tell how the engine works, or that the next event repeats.
 fn matters(event: &v1::HistoryEvent) -> bool {
     match event.r#type() {
-        EventType::AttemptEnded => !matches!(OutcomeKind::from_name(&event.outcome), Some(OutcomeKind::Succeeded | OutcomeKind::Suspended | OutcomeKind::Continued)),
+        EventType::AttemptEnded => !matches!(
+            OutcomeKind::from_name(&event.outcome),
+            Some(OutcomeKind::Succeeded | OutcomeKind::Suspended | OutcomeKind::Continued)
+        ),
         EventType::PhaseChanged => event.step.is_empty(),
         EventType::StepQueued
         | EventType::StepCheckpointed

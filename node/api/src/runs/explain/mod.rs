@@ -1,8 +1,8 @@
 //! Explains why a run does not continue: what each waiting step waits for, and since when. For a
 //! run that failed or was stopped: why, and what its rollback has undone.
 
-mod overdue;
 mod functions;
+mod overdue;
 mod whole_run;
 
 use quorus_engine::{KindName, Millis, Suspension};
@@ -185,7 +185,9 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
         return (suspended(plan, run, id, state, wait, held), wait.entry.started_at);
     }
     // A task in its queue may lack a worker, which matters more.
-    if let Some(what) = functions::blocked(run, state).filter(|_| state.status == StepStatus::BackingOff).or_else(|| functions::closing(state)) {
+    if let Some(what) =
+        functions::blocked(run, state).filter(|_| state.status == StepStatus::BackingOff).or_else(|| functions::closing(state))
+    {
         return (format!("{held}{what}"), state.started_at);
     }
     match state.status {

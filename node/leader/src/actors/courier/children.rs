@@ -8,14 +8,20 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use quorus_engine::{Ancestry, ChildState, Command, EventKind, FunctionChild, Millis, Owed, Payload, Principal, RunInfo, RunStatus, RunUid, StepId, StepState};
+use quorus_engine::{
+    Ancestry, ChildState, Command, EventKind, FunctionChild, Millis, Owed, Payload, Principal, RunInfo, RunStatus, RunUid, StepId,
+    StepState,
+};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::wire::{from_proto, to_proto};
 use quorus_node_request::{
     labels,
     wire::errors::{self, reason},
 };
-use quorus_node_state::{codec::uid_to_proto, store::{StoreError, digest}};
+use quorus_node_state::{
+    codec::uid_to_proto,
+    store::{StoreError, digest},
+};
 use quorus_proto::{peer, v1};
 use tokio::sync::RwLock;
 use tonic::Status;
@@ -198,9 +204,8 @@ impl DeliveryContext {
         if !is_first || self.store.first_owing_step(uid)?.as_ref() != Some(step) {
             return Ok(false);
         }
-        let has_open_child = |state: &StepState| {
-            !state.status.is_final() && state.child_runs().any(|child| child.started && child.ended.is_none())
-        };
+        let has_open_child =
+            |state: &StepState| !state.status.is_final() && state.child_runs().any(|child| child.started && child.ended.is_none());
         Ok(self.store.load_run(uid)?.is_some_and(|run| !run.steps.values().any(|state| has_open_child(state))))
     }
 

@@ -2,8 +2,8 @@
 //! that the invariants of [`StepState`] hold.
 
 use crate::{
-    Failure, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus,
-    TimedOutAttempt, Timestamp, Token, WorkerId, failure_type,
+    Failure, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus, TimedOutAttempt, Timestamp, Token,
+    WorkerId, failure_type,
 };
 
 /// Stores the values that only the first event of a generation has.

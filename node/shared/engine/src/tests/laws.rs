@@ -26,6 +26,7 @@ pub(super) fn check(world: &World) {
     assert_eq!(run.head().signals_unread as usize, unread);
     let bound = run.steps().values().filter(|state| state.no_return).count();
     assert_eq!(run.head().no_return as usize, bound);
+    assert_eq!(run.head().blocked as usize, run.steps().values().filter(|state| state.is_blocked()).count());
     for (id, state) in run.steps() {
         entry(run, id, state);
     }
@@ -47,6 +48,8 @@ fn entry(run: &Run, id: &StepId, state: &StepState) {
     if state.status.is_final() {
         assert_eq!(state.timers().count(), 0, "{id}: {state:?}");
         assert!(state.ended_at.is_some(), "{id}: {state:?}");
+        let is_cancelled = |child: &crate::FunctionChild| child.open_run().is_some_and(|run| run.cancel.is_some());
+        assert!(state.function_children().iter().all(is_cancelled), "{id} has left a child run: {state:?}");
         if state.end_seq == 0 {
             // A repair may need the items, or the first carried value, again.
             let has_items = matches!(run.planned(id).unwrap().kind, PlannedKind::ForEach(_) | PlannedKind::Repeat(_));
@@ -82,6 +85,7 @@ fn wakers(run: &Run) {
                 let receives = state.suspension().is_some_and(|wait| !wait.signals.is_empty());
                 assert!(
                     receives
+                        || state.function_children().iter().any(|child| child.ended().is_none())
                         || state.restores > 0
                         || matches!(run.planned(id).unwrap().kind, PlannedKind::Signal(_) | PlannedKind::Approval(_)),
                     "{id}"
@@ -184,6 +188,7 @@ pub(super) fn history(world: &World) {
                 | EventKind::Repaired { .. }
                 | EventKind::AttentionRequested { .. }
                 | EventKind::ChildEnded { .. }
+                | EventKind::FunctionChanged { .. }
                 | EventKind::NoReturnBound { .. }
         );
         if let Some(id) = event.step().filter(|_| !about_scope) {

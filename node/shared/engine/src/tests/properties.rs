@@ -8,8 +8,8 @@ use super::laws;
 use super::plans::{definition, frame, shapes};
 use super::world::{World, worker};
 use crate::{
-    AttemptRef, Command, Compensation, DRY_RUN_PREFIX, EventKind, Failure, Kind, Outcome, Payload, PlannedKind, Principal, Rejection,
-    RunInfo, RunStatus, RunUid, StepDefinition, StepId, StepStatus, TimerKind, Token,
+    AttemptRef, Command, Compensation, DRY_RUN_PREFIX, EventKind, Failure, JournalEntry, JournalKind, Kind, Outcome, Payload, PlannedKind,
+    Principal, Rejection, RunInfo, RunStatus, RunUid, StepDefinition, StepId, StepStatus, TimerKind, Token,
 };
 
 /// A random command. Its details depend on the state of the run at that time.
@@ -31,13 +31,14 @@ enum Move {
     Child(prop::sample::Index, u8),
     Slot(u8),
     Pause(bool),
-    Retry,
+    Retry(bool),
     Restore,
     Restart(prop::sample::Index),
     Skip(prop::sample::Index),
     Compensate,
     Use(prop::sample::Index, u8),
-    Record(prop::sample::Index),
+    Record(prop::sample::Index, u8),
+    Function(prop::sample::Index, u8),
     Suspend(prop::sample::Index, u8),
 }
 
@@ -59,13 +60,14 @@ fn moves() -> impl Strategy<Value = Move> {
         4 => (step(), 0..8_u8).prop_map(|(step, how)| Move::Child(step, how)),
         1 => (0..8_u8).prop_map(Move::Slot),
         1 => any::<bool>().prop_map(Move::Pause),
-        2 => Just(Move::Retry),
+        2 => any::<bool>().prop_map(Move::Retry),
         1 => Just(Move::Restore),
         1 => step().prop_map(Move::Restart),
         1 => step().prop_map(Move::Skip),
         1 => Just(Move::Compensate),
         3 => (step(), 0..4_u8).prop_map(|(step, amount)| Move::Use(step, amount)),
-        1 => step().prop_map(Move::Record),
+        6 => (step(), any::<u8>()).prop_map(|(step, how)| Move::Record(step, how)),
+        6 => (step(), any::<u8>()).prop_map(|(step, how)| Move::Function(step, how)),
         4 => (step(), 0..5_u8).prop_map(|(step, how)| Move::Suspend(step, how)),
         1 => prop::bool::weighted(0.1).prop_map(|yes| if yes { Move::Terminate } else { Move::Advance }),
     ]
@@ -117,10 +119,17 @@ impl World {
                 let attempt = self.attempt(&self.step_at(*at));
                 let _ = self.act(&Command::Checkpoint { attempt, checkpoint: Payload::json(&json!(value)) });
             }
-            Move::Record(at) => {
+            Move::Function(at, how) => self.function(&self.step_at(*at), *how),
+            Move::Record(at, how) => {
                 let step = self.step_at(*at);
                 let (attempt, offset) = (self.attempt(&step), self.journal_length(&step));
-                let command = Command::Journal { attempt, offset, entries: vec![crate::JournalEntry::default()] };
+                let entry = JournalEntry { repairable: how & 16 > 0, tidies_up: how & 32 > 0, ..JournalEntry::default() };
+                let entry = match how % 8 {
+                    0..=4 => JournalEntry { kind: JournalKind::Begin, child: "other".to_owned(), ..entry },
+                    5 => JournalEntry { kind: JournalKind::Cancel, begin: offset, ..entry },
+                    _ => entry,
+                };
+                let command = Command::Journal { attempt, offset, entries: vec![entry] };
                 if self.act(&command).is_ok() {
                     assert!(self.act(&command).unwrap().events.is_empty(), "appended twice, recorded once");
                 }
@@ -188,7 +197,10 @@ impl World {
             Move::Pause(false) => {
                 drop(self.act(&Command::Resume { principal: Principal::default(), reason: String::new(), raise_budget: 0.0 }));
             }
-            Move::Retry => drop(self.act(&Command::Retry { principal: Principal::default(), reason: String::new(), raise_budget: 0.0 })),
+            Move::Retry(keep_journal) => {
+                let (principal, reason) = (Principal::default(), String::new());
+                let _ = self.act(&Command::Retry { principal, reason, raise_budget: 0.0, keep_journal: *keep_journal });
+            }
             Move::Restore => self.restores += 1,
             Move::Use(at, amount) => self.report(&self.step_at(*at), *amount),
             Move::Restart(at) => {
@@ -202,6 +214,26 @@ impl World {
             Move::Compensate => {
                 let _ = self.act(&Command::Compensate { principal: Principal::default(), reason: String::new(), notify: None });
             }
+        }
+    }
+
+    /// Lets a function block, continue, poll, or wait for several things.
+    fn function(&mut self, step: &StepId, how: u8) {
+        let known = self.run.plan().signals.keys().next().cloned().unwrap_or_else(|| "go".to_owned());
+        let children = self.run.step(step).map_or(&[][..], |state| state.function_children()).iter().map(|child| child.entry.begin);
+        let children: Vec<_> = children.filter(|begin| *begin > 0).collect();
+        let time = (how & 16 > 0).then_some(crate::WaitTime::For(crate::Millis(u64::from(how & 32) * 100)));
+        let signals = Vec::from_iter((how & 64 > 0 || children.is_empty()).then_some(known));
+        let own = (time.is_some() || !signals.is_empty()).then(|| crate::OpenWait { time, signals, ..Default::default() });
+        let (waits, length) = (crate::OpenWaits { waits: own.into_iter().collect(), children }, self.journal_length(step));
+        let outcome = match how % 8 {
+            0 => Outcome::Blocked(Failure::default()),
+            1 => Outcome::Continued(crate::NextRound::default()),
+            2 => return drop(self.act(&Command::Poll { attempt: self.attempt(step), offset: length, waits })),
+            _ => Outcome::Suspended(Box::new(crate::Suspension { journal_length: length, several: Some(waits), ..Default::default() })),
+        };
+        if self.run.planned(step).and_then(|planned| planned.kind.task()).is_some_and(|task| !task.children.is_empty()) {
+            let _ = self.act(&Command::Complete { attempt: self.attempt(step), outcome });
         }
     }
 
@@ -223,7 +255,8 @@ impl World {
     }
 
     fn child(&mut self, step: &StepId, how: u8) {
-        let child = self.run.step(step).and_then(|state| state.child.as_ref()).map_or(RunUid(7), |child| child.uid);
+        let child =
+            self.run.step(step).and_then(|state| state.child_runs().min_by_key(|child| child.ended)).map_or(RunUid(7), |child| child.uid);
         let step = step.clone();
         let ended = |status, failure| Command::ChildEnded {
             step: step.clone(),
@@ -323,7 +356,7 @@ impl World {
                 let (principal, reason) = nobody();
                 retries += 1;
                 let command = match retries {
-                    ..4 => Command::Retry { principal, reason, raise_budget },
+                    ..4 => Command::Retry { principal, reason, raise_budget, keep_journal: false },
                     _ => Command::Terminate { principal, reason },
                 };
                 self.act(&command).unwrap();
@@ -340,8 +373,10 @@ impl World {
     }
 
     fn waiting_child(&self) -> Option<(StepId, RunUid)> {
-        let waiting = self.run.open_steps().find(|(_, state)| state.status == StepStatus::Running && state.child.is_some());
-        waiting.and_then(|(id, state)| Some((id.clone(), state.child.as_ref()?.uid)))
+        self.run.open_steps().find_map(|(id, state)| {
+            let own = state.child.as_deref().filter(|_| state.status == StepStatus::Running);
+            Some((id.clone(), own.or_else(|| state.function_children().iter().find_map(|child| child.open_run()))?.uid))
+        })
     }
 }
 

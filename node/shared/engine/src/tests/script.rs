@@ -96,7 +96,10 @@ impl Script {
             "advance" => return Command::Advance,
             "pause" => return Command::Pause { principal: principal(), reason },
             "resume" => return Command::Resume { principal: principal(), reason, raise_budget: amount(args.get("raise")) },
-            "retry" => return Command::Retry { principal: principal(), reason, raise_budget: amount(args.get("raise")) },
+            "retry" => {
+                let (raise_budget, keep_journal) = (amount(args.get("raise")), args.flag("keep_journal"));
+                return Command::Retry { principal: principal(), reason, raise_budget, keep_journal };
+            }
             "compensate" => return Command::Compensate { principal: principal(), reason, notify: args.get("for").map(Into::into) },
             "note" => {
                 return Command::Annotate {
@@ -124,7 +127,11 @@ impl Script {
         let step = StepId::from(args.at(0));
         let reason = plain(args.at(1));
         let (no_return, unknown_result) = (args.flag("no_return"), args.flag("unknown_result"));
-        let child = self.world().run.step(&step).and_then(|state| state.child.as_ref()).map(|child| child.uid).unwrap_or_default();
+        let child = self.world().run.step(&step).and_then(|state| match args.get("call") {
+            Some(name) => state.function_children().iter().find(|child| child.entry.name == name)?.run.as_ref(),
+            None => state.child.as_deref(),
+        });
+        let child = child.map(|child| child.uid).unwrap_or_default();
         match word {
             "approve" | "reject" => return Command::Approve { step, approve: word == "approve", principal: principal(), reason },
             "restart" => return Command::RestartFrom { step, principal: principal(), reason },
@@ -180,10 +187,11 @@ impl Script {
             }
             "checkpoint" => Command::Checkpoint { attempt, checkpoint: payload(args.at(1)) },
             "record" => {
-                let entry = |name: &String| crate::JournalEntry { name: name.clone(), ..Default::default() };
+                let entry = |name: &String| entry(name, args);
                 let offset = args.get("offset").map_or(0, |text| text.parse().unwrap());
                 Command::Journal { attempt, offset, entries: args.positional[1..].iter().map(entry).collect() }
             }
+            "poll" => Command::Poll { attempt, offset: length(args), waits: waits(args) },
             "abandon" => Command::Abandon { attempt, reason: plain(args.at(1)) },
             "attempt_timeout" => Command::AttemptTimeout { attempt },
             "heartbeat_timeout" => Command::HeartbeatTimeout { attempt },
@@ -428,16 +436,52 @@ fn outcome(word: &str, args: &Args) -> Outcome {
         }),
         "release" => Outcome::Released(args.positional.get(1).map(|text| payload(text))),
         "suspend" => Outcome::Suspended(Box::new(crate::Suspension {
-            journal_length: args.get("length").map_or(0, |text| text.parse().unwrap()),
-            entry: crate::JournalEntry { name: args.at(1).to_owned(), ..Default::default() },
+            journal_length: length(args),
+            entry: entry(args.at(1), args),
             time: args.get("for").map(duration).map(crate::WaitTime::For),
             signals: args.get("signals").map(|names| names.split(',').map(str::to_owned).collect()).unwrap_or_default(),
             child: args.get("child").unwrap_or_default().to_owned(),
             child_input: None,
+            several: None,
         })),
+        "first" => Outcome::Suspended(Box::new(crate::Suspension {
+            journal_length: length(args),
+            several: Some(waits(args)),
+            ..Default::default()
+        })),
+        "block" => Outcome::Blocked(Failure { kind: args.at(1).to_owned(), ..Failure::default() }),
+        "continue" => Outcome::Continued(crate::NextRound { input: Some(payload(args.at(1))), ..Default::default() }),
         "stopped" => Outcome::Cancelled { nothing_done: args.flag("nothing_done") },
         other => panic!("no command {other}"),
     }
+}
+
+fn length(args: &Args) -> u32 {
+    args.get("length").map_or(0, |text| text.parse().unwrap())
+}
+
+/// An entry that begins a run of the workflow `starts`, cancels the child at the position `cancels`, or else ends a call.
+fn entry(name: &str, args: &Args) -> crate::JournalEntry {
+    use crate::JournalKind::{Begin, Cancel, Step};
+    let (child, cancels) = (args.get("starts"), args.get("cancels"));
+    crate::JournalEntry {
+        kind: child.map(|_| Begin).or(cancels.map(|_| Cancel)).unwrap_or(Step),
+        name: name.to_owned(),
+        child: child.unwrap_or_default().to_owned(),
+        begin: cancels.map_or(0, |text| text.parse().unwrap()),
+        repairable: args.get("is") == Some("repairable"),
+        tidies_up: args.get("is") == Some("tidy"),
+        ..Default::default()
+    }
+}
+
+/// A wait for each of `for` and `signals`, and the `children` at these positions.
+fn waits(args: &Args) -> crate::OpenWaits {
+    let list = |name| args.get(name).into_iter().flat_map(|list| list.split(','));
+    let wait = |name: &str| crate::OpenWait { entry: entry(name, args), ..Default::default() };
+    let times = list("for").map(|time| crate::OpenWait { time: Some(crate::WaitTime::For(duration(time))), ..wait(time) });
+    let signals = list("signals").map(|name| crate::OpenWait { signals: vec![name.to_owned()], ..wait(name) });
+    crate::OpenWaits { waits: times.chain(signals).collect(), children: list("children").map(|text| text.parse().unwrap()).collect() }
 }
 
 /// The words and `key=value` pairs of a command.

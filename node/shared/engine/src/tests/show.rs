@@ -23,6 +23,14 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
             let result = value("with", entry.value.as_ref()) + &failure(entry.failure.as_ref());
             format!("{step} recorded {:?} {} after event {previous}{signal}{result}", entry.kind, entry.name)
         }
+        EventKind::FunctionChanged { step, change } => match &**change {
+            crate::FunctionChange::Child { name, news: crate::ChildNews::Ended { status, .. }, .. } => {
+                format!("{step} child {name} {status:?}")
+            }
+            crate::FunctionChange::Child { name, news, .. } => format!("{step} child {name} {news:?}"),
+            crate::FunctionChange::Closing(end) => format!("{step} ends after its children as {:?}", end.status),
+            crate::FunctionChange::SignalsForgotten(signals) => format!("{step} forgets {} signals", signals.len()),
+        },
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => {
             let doubt = if *in_doubt { ", in doubt" } else { "" };
             format!("{step} attempt {attempt} {}{}{doubt}", self::outcome(outcome), at("retry at", *retry_at))
@@ -73,8 +81,9 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::ScopeRetried { step, failure, retry_at } => {
             format!("{step} tried again{}{}", self::failure(Some(failure)), at("at", Some(*retry_at)))
         }
-        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => {
-            let doubt = if *in_doubt { ", in doubt" } else { "" };
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child, keeps_journal } => {
+            let doubt =
+                [(*in_doubt, ", in doubt"), (*keeps_journal, ", with its journal")].map(|(is, text)| if is { text } else { "" }).concat();
             format!("{step} begins anew as generation {generation} of {epoch}{doubt}{}", if *keeps_child { ", with its child" } else { "" })
         }
         EventKind::ScopeReopened { step, step_deadline } => format!("{step} goes on{}", at("ended by", *step_deadline)),
@@ -116,7 +125,7 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
             let step = step.as_ref().map(|step| format!(" at {step}")).unwrap_or_default();
             format!("run needs attention: {cause:?}{step}{}{}", self::failure(failure.as_ref()), flag(*amends, "amended"))
         }
-        EventKind::Repaired { repair, step, principal, reason, overrides, addresses: _ } => {
+        EventKind::Repaired { repair, step, principal, reason, overrides, .. } => {
             let step = step.as_ref().map(|step| format!(" {step}")).unwrap_or_default();
             format!("{repair:?}{step} by {} because: {reason}{}", principal.subject, flag(*overrides, "OVERRIDE"))
         }
@@ -198,6 +207,8 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::Abandoned(reason) => format!("abandoned because: {reason}"),
         Outcome::Released(checkpoint) => format!("released{}", value("at", checkpoint.as_ref())),
         Outcome::Suspended(wait) => format!("suspended in {}", wait.entry.name),
+        Outcome::Blocked(failure) => format!("blocked{}", self::failure(Some(failure))),
+        Outcome::Continued(next) => format!("continued{}", value("with", next.input.as_ref())),
         Outcome::Cancelled { nothing_done } => format!("cancelled{}", if *nothing_done { ", nothing done" } else { "" }),
     }
 }

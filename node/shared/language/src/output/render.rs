@@ -68,6 +68,8 @@ fn payload(payload: &Payload, message: &DynamicMessage) -> Value {
 
 fn field_value(field: &FieldDescriptor, wire: &Wire) -> Value {
     match wire {
+        // Other bytes are texts.
+        Wire::Bytes(bytes) if field.name() == "fingerprint" => base64::Engine::encode(&base64::prelude::BASE64_STANDARD, bytes).into(),
         Wire::List(items) => items.iter().map(|item| scalar(&field.kind(), item)).collect(),
         Wire::Map(entries) => {
             let kind = field.kind().as_message().and_then(|entry| entry.get_field_by_name("value")).map(|value| value.kind());

@@ -55,7 +55,9 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             previous: *previous,
             entry: Some(crate::codec::journal::entry_to_proto(entry)),
         })),
-        EventKind::FunctionChanged { step, change } => Kind::FunctionChanged(Box::new(crate::codec::function::changed_to_proto(step, change))),
+        EventKind::FunctionChanged { step, change } => {
+            Kind::FunctionChanged(Box::new(crate::codec::function::changed_to_proto(step, change)))
+        }
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => Kind::AttemptEnded(log::AttemptEnded {
             step: text(step),
             attempt: *attempt,
@@ -112,14 +114,16 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::ScopeRetried { step, failure, retry_at } => {
             Kind::ScopeRetried(log::ScopeRetried { step: text(step), failure: Some(failure_to_proto(failure)), retry_at_ms: retry_at.0 })
         }
-        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child, keeps_journal } => Kind::StepReopened(log::StepReopened {
-            step: text(step),
-            generation: *generation,
-            epoch: *epoch,
-            in_doubt: *in_doubt,
-            keeps_child: *keeps_child,
-            keeps_journal: *keeps_journal,
-        }),
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child, keeps_journal } => {
+            Kind::StepReopened(log::StepReopened {
+                step: text(step),
+                generation: *generation,
+                epoch: *epoch,
+                in_doubt: *in_doubt,
+                keeps_child: *keeps_child,
+                keeps_journal: *keeps_journal,
+            })
+        }
         EventKind::ScopeReopened { step, step_deadline } => {
             Kind::ScopeReopened(log::ScopeReopened { step: text(step), step_deadline_ms: millis(step_deadline) })
         }

@@ -32,14 +32,16 @@ pub(in crate::system) fn encode_system_command(
 
 fn system_command_to_proto(command: &SystemCommand) -> Command {
     match command {
-        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal, keep_latest } => Command::ApplyWorkflow(log::ApplyWorkflow {
-            keep_latest: *keep_latest,
-            namespace: namespace.clone(),
-            name: name.clone(),
-            workflow: workflow.clone(),
-            digest: Bytes::copy_from_slice(digest),
-            principal: Some(principal_to_proto(principal)),
-        }),
+        SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal, keep_latest } => {
+            Command::ApplyWorkflow(log::ApplyWorkflow {
+                keep_latest: *keep_latest,
+                namespace: namespace.clone(),
+                name: name.clone(),
+                workflow: workflow.clone(),
+                digest: Bytes::copy_from_slice(digest),
+                principal: Some(principal_to_proto(principal)),
+            })
+        }
         SystemCommand::DeleteWorkflow { namespace, name, principal } => Command::DeleteWorkflow(log::DeleteWorkflow {
             namespace: namespace.clone(),
             name: name.clone(),

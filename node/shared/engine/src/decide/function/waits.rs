@@ -57,12 +57,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let signals = BTreeSet::from_iter(several.waits.iter().flat_map(|wait| wait.signals.clone())).into_iter().collect();
         let child = || journal.children.iter().map(|child| &child.entry).find(|entry| several.children.contains(&entry.begin));
         let first = several.waits.first().map(|wait| &wait.entry).or_else(child);
-        let entry = first.map(|first| JournalEntry {
-            name: first.name.clone(),
-            repairable: first.repairable,
-            tidies_up: first.tidies_up,
-            ..JournalEntry::default()
-        });
+        let entry = first.map(|first| JournalEntry { value: None, failure: None, ..first.clone() });
         let entry = self.in_format(entry.unwrap_or_default());
         Suspension { journal_length, entry, time, signals, several: Some(several), ..Suspension::default() }
     }
@@ -111,7 +106,7 @@ impl<'d> Decider<'_, 'd, '_> {
         has_ended
     }
 
-    /// The waits that are over. Of the signals, only the oldest counts.
+    /// The waits that are over. Of the signals, only the oldest counts. All entries end now, by which a worker knows that they came together.
     fn over(&self, instance: &Instance<'d>, several: &OpenWaits) -> Vec<Over> {
         let now = self.context.now;
         let ended = |entry: &JournalEntry| JournalEntry {
@@ -127,7 +122,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let awaited: BTreeSet<u32> = several.children.iter().copied().collect();
         let children = self.draft.current(instance).map_or(&[][..], |state| state.function_children());
         let children = children.iter().filter(|child| child.ended().is_some() && awaited.contains(&child.entry.begin));
-        let children = children.map(|child| Over { since: child.entry.ended_at.unwrap_or(now), entry: child.entry.clone(), signal: None });
+        let children = children.map(|child| Over { since: child.entry.ended_at.unwrap_or(now), entry: ended(&child.entry), signal: None });
         let signals =
             several.waits.iter().flat_map(|wait| wait.signals.iter().filter_map(move |name| Some((self.unread(name).next()?, wait))));
         let signal = signals.min_by_key(|(key, _)| key.seq).map(|(key, wait)| Over {

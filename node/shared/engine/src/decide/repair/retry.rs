@@ -4,7 +4,12 @@
 use super::{super::Decider, Justification};
 use crate::{AttentionCause, Rejection, Repair, RunStatus};
 
-pub(in super::super) fn retry(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, raise_budget: f64, keep_journal: bool) -> Result<(), Rejection> {
+pub(in super::super) fn retry(
+    decider: &mut Decider<'_, '_, '_>,
+    why: Justification<'_>,
+    raise_budget: f64,
+    keep_journal: bool,
+) -> Result<(), Rejection> {
     let head = decider.draft.head();
     let cause = head.attention.as_ref().map(|attention| attention.cause);
     match head.status {

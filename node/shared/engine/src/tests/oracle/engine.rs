@@ -87,7 +87,7 @@ impl Engine {
     }
 
     pub(super) fn retry(&mut self) {
-        self.act(&Command::Retry { principal: Principal::default(), reason: String::new(), raise_budget: 0.0 });
+        self.act(&Command::Retry { keep_journal: false, principal: Principal::default(), reason: String::new(), raise_budget: 0.0 });
     }
 
     pub(super) fn signal(&mut self, name: &str, number: u8) {

@@ -143,7 +143,9 @@ impl World {
             29 => {
                 self.on_current(op, |_| Some(Command::Resume { principal: principal.clone(), reason: reason.clone(), raise_budget: 0.0 }))
             }
-            30 => self.on_current(op, |_| Some(Command::Retry { principal: principal.clone(), reason: reason.clone(), raise_budget: 0.0 })),
+            30 => self.on_current(op, |_| {
+                Some(Command::Retry { keep_journal: false, principal: principal.clone(), reason: reason.clone(), raise_budget: 0.0 })
+            }),
             31 => self.on_current(op, |run| {
                 let steps: Vec<_> = run.steps().keys().filter(|id| id.is_plain()).cloned().collect();
                 let step = pick(steps, op)?;
