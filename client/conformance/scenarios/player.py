@@ -8,7 +8,7 @@ from datetime import datetime
 from functools import cached_property
 from itertools import groupby
 
-from harness import PATIENCE, PROGRAMS, checked, run
+from harness import PATIENCE, PROGRAMS, checked, run, until
 
 ENDED = ("succeeded", "failed", "cancelled", "terminated")
 # How long logs and lists may lag behind the end of a run.
@@ -108,9 +108,11 @@ class Function:
             case {"runs": command, "refused": reason}:
                 ended = run([str(PROGRAMS / "quorus"), "runs", *command.split(), self.run_id], self.cluster.variables)
                 assert ended.returncode != 0 and reason in ended.stderr, f"{command}: {ended.stdout}{ended.stderr}"
+            case {"runs": command, "shows": texts}:
+                arguments = ["runs", command, self.run_id]
+                until(f"`{command}` shows {texts}", lambda: holds("message", texts, self.cluster.quorus(*arguments)))
             case {"runs": command}:
-                shown = self.cluster.quorus("runs", *command.split(), self.run_id)
-                assert all(text in shown for text in action.get("shows", [])), shown
+                self.cluster.quorus("runs", *command.split(), self.run_id)
             case {"migrate": changes}:
                 self.apply(changes)
                 self.cluster.quorus("runs", "migrate", self.run_id)
@@ -182,15 +184,15 @@ class Function:
 
     def wait_for(self, expected):
         """Waits until all these facts hold. Fails early if the run has ended, or is blocked again and again."""
-        facts = Facts(self)
+        facts, pause = Facts(self), 0.1
         most_blocked, deadline = facts.blocked_attempts + 2, time.monotonic() + PATIENCE
         while any(facts.differences(expected)):
             if facts.status in ENDED:
                 deadline = min(deadline, time.monotonic() + LAG_SECONDS)
             if facts.blocked_attempts > most_blocked or time.monotonic() > deadline:
                 raise AssertionError("\n".join([*facts.differences(expected), facts.story]))
-            time.sleep(0.1)
-            facts = Facts(self)
+            time.sleep(pause)
+            facts, pause = Facts(self), min(pause * 1.5, 1)
 
 
 class Facts:
