@@ -123,7 +123,7 @@ until_run slot-1 running
 start single-file slot-2 --input '{"service": "api"}'
 start items items --input '{"hosts": ["a", "b", "c"]}'
 start letters letters
-start endless endless
+start rounds rounds
 start long long
 start again again
 start costly budget

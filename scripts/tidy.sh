@@ -139,7 +139,7 @@ done < <(grep -rlx --include=Cargo.toml --exclude-dir=target 'doctest = false' .
 while IFS= read -r paper; do
     while IFS= read -r link; do
         [[ -e $(dirname "$paper")/${link%%#*} ]] || complain "$paper: link to $link leads nowhere"
-    done < <(grep -oE '\]\([^)#:]+(#[^)]*)?\)' "$paper" | sed -E 's/^\]\(//; s/\)$//')
+    done < <(grep -oE '\]\([^)#:,]+(#[^)]*)?\)' "$paper" | sed -E 's/^\]\(//; s/\)$//')
 done < <(find . \( -name target -o -name .git -o -name node_modules \) -prune -o -name '*.md' -print)
 
 ((bad == 0))

@@ -105,10 +105,7 @@ fn outcome() -> impl Strategy<Value = Outcome> {
         failure().prop_map(Outcome::TimedOut),
         text().prop_map(Outcome::Abandoned),
         option::of(payload()).prop_map(Outcome::Released),
-        journal::suspension().prop_map(|wait| Outcome::Suspended(Box::new(wait))),
-        failure().prop_map(Outcome::Blocked),
-        (option::of(payload()), any::<[bool; 2]>())
-            .prop_map(|(input, [repairable, tidies_up])| Outcome::Continued(quorus_engine::NextRound { input, repairable, tidies_up })),
+        journal::outcome(),
         any::<bool>().prop_map(|nothing_done| Outcome::Cancelled { nothing_done }),
     ]
 }
@@ -598,7 +595,6 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
             .boxed(),
     ];
     kinds.extend(scope_events());
-    kinds.extend(life_events());
-    kinds.extend([journal::event().boxed(), journal::change().boxed()]);
+    kinds.extend(life_events().into_iter().chain([journal::event().boxed(), journal::change().boxed()]));
     (time(), Union::new(kinds)).prop_map(|(time, kind)| Event { time, kind })
 }

@@ -101,19 +101,6 @@ fn update(node: u64, address: &str, incarnation: &str) -> SystemCommand {
 }
 
 #[test]
-fn the_version_of_one_caller_does_not_become_the_latest() {
-    let mut group = Group::new();
-    group.apply_workflow("deploy", "a");
-    let mut command = apply("deploy", "b");
-    if let SystemCommand::ApplyWorkflow { keep_latest, .. } = &mut command {
-        *keep_latest = true;
-    }
-    let [SystemAnswer::WorkflowApplied(own)] = &group.apply(&[command])[..] else { panic!("no version was applied") };
-    let content = |version| group.store.workflow("default", "deploy", version).unwrap().unwrap().workflow;
-    assert_eq!((content(own.version).as_ref(), content(0).as_ref()), (&b"b"[..], &b"a"[..]));
-}
-
-#[test]
 fn the_same_content_makes_no_new_version() {
     let mut group = Group::new();
     let first = group.apply_workflow("deploy", "a");

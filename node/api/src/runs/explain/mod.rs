@@ -175,8 +175,7 @@ fn has_ended(run: &LoadedRun, id: &StepId) -> bool {
 
 /// What an unfinished step waits for, and since when.
 fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &StepState) -> (String, Option<Timestamp>) {
-    let ReasonContext { flow, service, plan, run } = *context;
-    let dispatcher = &service.dispatcher;
+    let ReasonContext { service, plan, run, .. } = *context;
     let held = held_by(context, id);
     if step.is_withheld(&run.info, state, service.system.restores()) {
         return (withheld(run, id), state.ready_at);
@@ -184,12 +183,20 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
     if let Some(wait) = state.suspension() {
         return (suspended(plan, run, id, state, wait, held), wait.entry.started_at);
     }
-    // A task in its queue may lack a worker, which matters more.
-    if let Some(what) =
-        functions::blocked(run, state).filter(|_| state.status == StepStatus::BackingOff).or_else(|| functions::closing(state))
-    {
-        return (format!("{held}{what}"), state.started_at);
+    if let Some(what) = functions::closing(state) {
+        return (what, state.started_at);
     }
+    let (what, since) = by_status(context, step, id, state, held);
+    match functions::blocked(run, state) {
+        Some(blocked) if state.status == StepStatus::BackingOff => (format!("{held}{blocked}"), since),
+        Some(blocked) => (format!("{blocked}. The next one: {what}"), since),
+        None => (what, since),
+    }
+}
+
+fn by_status(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &StepState, held: &str) -> (String, Option<Timestamp>) {
+    let ReasonContext { flow, service, plan, run } = *context;
+    let dispatcher = &service.dispatcher;
     match state.status {
         StepStatus::Queued => {
             let what = match flow.paused_queues.get(&state.queue) {

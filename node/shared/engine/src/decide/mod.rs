@@ -25,7 +25,6 @@ mod end;
 mod fire_timer;
 mod function;
 mod give_up;
-mod limit_exceeded;
 mod pause;
 mod repair;
 mod review;
@@ -124,7 +123,7 @@ impl<'d> Decider<'_, 'd, '_> {
             Command::Abandon { attempt, reason } => give_up::abandon(self, attempt, reason),
             Command::AttemptTimeout { attempt } => give_up::time_out(self, attempt, failure_type::ATTEMPT_TIMEOUT),
             Command::HeartbeatTimeout { attempt } => give_up::time_out(self, attempt, failure_type::HEARTBEAT_TIMEOUT),
-            Command::LimitExceeded { step, limit } => limit_exceeded::limit_exceeded(self, step, limit),
+            Command::LimitExceeded { step, limit } => task::limit_exceeded::limit_exceeded(self, step, limit),
             Command::ScheduleTimeout { step, deadline } => task::schedule_timeout::schedule_timeout(self, step, *deadline),
             Command::FireTimer { step, kind, due } => fire_timer::fire_timer(self, step.as_ref(), *kind, *due),
             Command::Advance => advance::advance(self),

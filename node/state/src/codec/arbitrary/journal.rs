@@ -6,8 +6,8 @@ use proptest::{
     prelude::*,
 };
 use quorus_engine::{
-    ChildNews, EventKind, FunctionChange, FunctionChild, JournalEntry, JournalKind, JournalState, Millis, OpenWait, OpenWaits, PendingEnd,
-    RunUid, SignalKey, SkipCause, Suspension, WaitTime,
+    ChildNews, EventKind, FunctionChange, FunctionChild, JournalEntry, JournalKind, JournalState, Millis, OpenWait, OpenWaits, Outcome,
+    PendingEnd, RunUid, SignalKey, SkipCause, Suspension, WaitTime,
 };
 
 use super::{child, failure, payload, run_status, step_id, step_status, text, time};
@@ -121,4 +121,13 @@ pub(super) fn change() -> impl Strategy<Value = EventKind> {
     let change =
         prop_oneof![child, pending_end().prop_map(FunctionChange::Closing), vec(signal, 0..3).prop_map(FunctionChange::SignalsForgotten)];
     (step_id(), change).prop_map(|(step, change)| EventKind::FunctionChanged { step, change: Box::new(change) })
+}
+
+pub(super) fn outcome() -> impl Strategy<Value = Outcome> {
+    prop_oneof![
+        suspension().prop_map(|wait| Outcome::Suspended(Box::new(wait))),
+        failure().prop_map(Outcome::Blocked),
+        (option::of(payload()), any::<[bool; 2]>())
+            .prop_map(|(input, [repairable, tidies_up])| Outcome::Continued(quorus_engine::NextRound { input, repairable, tidies_up })),
+    ]
 }

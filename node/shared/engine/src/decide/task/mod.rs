@@ -5,6 +5,7 @@ pub(super) mod backoff;
 pub(super) mod checkpoint;
 pub(super) mod complete;
 pub(super) mod lease;
+pub(super) mod limit_exceeded;
 mod once;
 mod policies;
 pub(super) mod schedule;

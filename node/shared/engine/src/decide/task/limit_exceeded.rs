@@ -1,10 +1,10 @@
 //! LimitExceeded: a queued task found no room in a limit that is set to `fail`. The step fails
 //! without a retry and without doubt, since no attempt started.
 
-use super::{Decider, reserved};
+use crate::decide::{Decider, reserved};
 use crate::{Failure, Rejection, StepId, StepStatus, failure_type, run::States};
 
-pub(super) fn limit_exceeded(decider: &mut Decider<'_, '_, '_>, step: &StepId, limit: &str) -> Result<(), Rejection> {
+pub(in crate::decide) fn limit_exceeded(decider: &mut Decider<'_, '_, '_>, step: &StepId, limit: &str) -> Result<(), Rejection> {
     decider.alive()?;
     let instance = decider.instance(step)?;
     if decider.draft.current(&instance).is_none_or(|state| state.status != StepStatus::Queued) {
