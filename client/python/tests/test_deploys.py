@@ -71,6 +71,14 @@ def test_a_replay_names_what_it_lacks(tmp_path):
         replay(lambda: None, file)
 
 
+def test_a_replay_masks_what_was_encrypted(tmp_path):
+    encryption, file = quorus.Encryption(KEYS), tmp_path / "journal.json"
+    file.write_text(json.dumps({"events": [], "input": {"card": encryption.encrypt_value("card-4111")}}))
+    pay = quorus.Worker().task("pay", repairable=True)(lambda order: {}[order["card"]])
+    with pytest.raises(AssertionError, match=r"KeyError: '\*\*\*'"):
+        replay(pay, file, encryption=encryption)
+
+
 def test_no_caller_changes_the_runs_of_others(quorus_cluster, make_worker, client, name):
     older, newer = make_worker().task(name)(lambda: None), make_worker().task(name, timeout="1h")(lambda: None)
     versions = [client.apply(older).version, client.apply(newer).version]

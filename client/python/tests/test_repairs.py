@@ -135,6 +135,30 @@ def test_a_receive_may_gain_a_name(in_a_task):
     assert [one[0] for one in play(listen, signals=[Send("go"), Send("pause")]).result()] == ["go", "pause"]
 
 
+@pytest.mark.parametrize("in_a_task", [False, True])
+@pytest.mark.parametrize("changes", ["argument", "key"])
+@pytest.mark.parametrize("versions", ["aabbb", "aabaa", "aabab"])
+def test_a_loop_outlives_new_arguments_and_keys(versions, changes, in_a_task, notes, monkeypatch):
+    def version(attempt):
+        return versions[attempt - 1]
+
+    def with_key(handler, job, memory):
+        return execute(handler, job._replace(key=version(job.task.attempt).encode() * (changes == "key")), memory)
+
+    async def billing(ctx):
+        async def loop(customer):
+            for _ in range(4):
+                await ctx.wait(1)
+                await ctx.step("bill", notes.append, version(ctx.attempt) if changes == "argument" else "x")
+
+        await (asyncio.create_task(loop("ann")) if in_a_task else loop("ann"))
+
+    execute = playing._execute
+    monkeypatch.setattr(playing, "_execute", with_key)
+    monkeypatch.setattr("quorus._durable.matching.PATIENCE", 0.2)
+    assert (play(billing).result(), len(notes)) == (None, 4)
+
+
 def test_usage_and_log_lines_count_once():
     async def agent(ctx):
         async def turns():

@@ -147,8 +147,7 @@ class Matching:
             if not is_main:
                 self._unmatched.append(call)
         if slot:
-            if any(one.call is None for one in self._equal[key]):
-                self._swapped(call)
+            # A later entry with this mark proves nothing: newer code may have recorded it. Its own call decides.
             self._lend(call, slot)
         return slot
 
@@ -165,10 +164,14 @@ class Matching:
             return None
         best = max(calls, key=lambda call: _likeness(call, slot))
         others = (one for one in self._missing if one.call is None and one.entry.name == entry.name)
+        # A later pass of a loop may have the better mark, if newer code has recorded it.
+        others = (one for one in others if one is slot or not _are_prompt(best, one) or one.entry.after <= best.after)
         slot = max(others, key=lambda one: _likeness(best, one))
         likeness = _likeness(best, slot)
         is_tied = any(_likeness(call, slot) >= likeness and call.mark != best.mark for call in calls)
-        if is_tied or not any(likeness[:-1]):
+        # All digests change with the key for encryption. Then only the number of the call is left.
+        has_keys = best.mark.has_keys or (slot.mark is not None and slot.mark.has_keys)
+        if is_tied or not any(likeness if has_keys else likeness[:-1]):
             if idle >= PATIENCE:
                 order_changed(f"it is not clear which call of `{entry.name}` an earlier attempt recorded", _DISTINCT)
             return None

@@ -60,7 +60,8 @@ def replay(
         given = past.input if input is _NO_INPUT else encode(input)
         count += 1
         if blocked := _first_misfit(task, declared, past, given, cipher):
-            misfits.append(f"{past.run_id}: {blocked.error}")
+            mask = cipher.mask_of(given) if cipher and given else Mask()
+            misfits.append(f"{past.run_id}: {blocked.error.type}: {mask.text(blocked.error.message)}")
     if misfits:
         raise AssertionError("\n".join([f"{name_of(task)} does not fit {len(misfits)} of {count} journals:", *misfits]))
     return count
