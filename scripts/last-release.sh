@@ -60,6 +60,8 @@ suite_python() {
     todays scripts/{python,runtime,conda}.sh client/python/{src,pyproject.toml,requirements-dev.txt}
     without_python_test test_package.py::test_the_version_is_that_of_the_programs "it expects the number of the release"
     without_python_test test_package.py::test_the_descriptors_are_those_of_the_api "it expects a copy of the release's API"
+    without_python_test test_crashes.py::test_the_crashes_find_a_planted_mistake "it changes the source of the release"
+    without_python_test test_play.py::test_a_suspension_cannot_be_caught_and_two_waits_are_refused "it expects that two waits fail"
     "$old/scripts/python.sh" test
 }
 
@@ -67,14 +69,17 @@ suite_typescript() {
     PATH=$(scripts/runtime.sh node)
     scripts/typescript.sh install
     todays client/typescript/{src,dist,package.json}
-    # Node.js 20 has no option to skip a test. This one reads its number from Cargo.toml.
+    local planted="the random functions show it if" waits="wrong calls fail the task before they have an effect"
+    left_out "$planted ..." "they change the source of the release"
+    left_out "$waits" "it expects that two waits fail"
+    # This test reads its number from Cargo.toml.
     left_out "the library has the version of Quorus" "it expects the number of the release, so it gets today's"
     todays Cargo.toml
     cd "$old/client/typescript"
     ln -s "$root/client/typescript/node_modules" .
     node_modules/.bin/tsc --project conformance
     node_modules/.bin/tsc --project test
-    node --test --test-concurrency=2 --test-reporter=spec test/*.test.js build/examples/*.test.mjs
+    node --test --test-concurrency=2 --test-reporter=spec --test-name-pattern="^(?!$planted|$waits)" test/*.test.js build/examples/*.test.mjs
 }
 
 suite_go() {

@@ -60,7 +60,7 @@ pub(crate) fn task(
         fails_on_crash: task.fail_on_crash,
         has_compensation: planned.compensation.is_some(),
         cancel_grace_ms: task.assured_grace(Millis::of(cancel_grace)).map_or(0, |grace| grace.0),
-        children: task.children.iter().cloned().collect(),
+        children: task.children.clone(),
         round: state.journal.as_ref().map_or(0, |journal| journal.round),
         // The caller adds what comes from the history.
         ..v1::Task::default()
