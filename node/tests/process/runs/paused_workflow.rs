@@ -207,7 +207,7 @@ async fn a_leader_that_knows_too_little_is_named_and_hands_over_what_it_inherits
     // A third node stops, and shares its leaderships evenly. The late node can't catch up for its new ones, so it gives all away.
     assert!(cluster.stop(stops));
     eventually("the keeper leads all shards", || async { (led_by(keeper).await.len() == 16).then_some(()) }).await;
-    assert!(cluster.log(late).contains("it lacks changes of group 0"));
+    eventually("the late node says why", || async { cluster.log(late).contains("it lacks changes of group 0").then_some(()) }).await;
     for number in 0..64 {
         assert_eq!(start(&of_keeper, "deploy", &format!("r{number}"), revision).await.status(), RunStatus::Queued);
     }

@@ -257,14 +257,15 @@ impl World {
     fn child(&mut self, step: &StepId, how: u8) {
         let child =
             self.run.step(step).and_then(|state| state.child_runs().min_by_key(|child| child.ended)).map_or(RunUid(7), |child| child.uid);
-        let step = step.clone();
+        // The child of a dry run executes nothing, so it passes no point of no return.
+        let (step, no_return) = (step.clone(), how == 5 && !self.run.info().dry_run);
         let ended = |status, failure| Command::ChildEnded {
             step: step.clone(),
             child,
             status,
             output: None,
             failure,
-            no_return: how == 5,
+            no_return,
             unknown_result: false,
         };
         let command = match how {

@@ -397,6 +397,8 @@ fn outcome(variant: u8) -> Outcome {
             Outcome::Suspended(Box::new(quorus_engine::Suspension { time, ..Default::default() }))
         }
         6 => Outcome::Released(Some(payload(5))),
+        7 if variant.is_multiple_of(5) => Outcome::Blocked(failure),
+        7 if variant.is_multiple_of(7) => Outcome::Continued(quorus_engine::NextRound { input: Some(payload(6)), ..Default::default() }),
         _ => Outcome::Failed(Failure { non_retryable: true, ..failure }),
     }
 }

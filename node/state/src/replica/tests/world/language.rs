@@ -4,7 +4,8 @@
 use std::sync::{Arc, LazyLock};
 
 use quorus_engine::{
-    Command, EventKind, Failure, Parent, Plan, PlanRef, Principal, RunInfo, RunStatus, RunUid, StepId, StepStatus, Timestamp,
+    Command, EventKind, Failure, JournalEntry, JournalKind, Parent, Plan, PlanRef, Principal, RunInfo, RunStatus, RunUid, StepId,
+    StepStatus, Timestamp,
 };
 
 use super::{Op, World, outcome, payload, pick, worker};
@@ -42,7 +43,7 @@ spec:
   concurrency: {key: only, limit: 1, max_wait: 20s}
   steps:
     - id: first
-      task: {type: t, queue: q}
+      task: {type: t, queue: q, children: [other]}
       retry: {max_attempts: 2, initial_interval: 1s}
       compensate: {task: {type: t, queue: q}, retry: {max_attempts: 2, initial_interval: 1s}}
     - id: inside
@@ -144,7 +145,12 @@ impl World {
                 self.on_current(op, |_| Some(Command::Resume { principal: principal.clone(), reason: reason.clone(), raise_budget: 0.0 }))
             }
             30 => self.on_current(op, |_| {
-                Some(Command::Retry { keep_journal: false, principal: principal.clone(), reason: reason.clone(), raise_budget: 0.0 })
+                Some(Command::Retry {
+                    keep_journal: op.variant.is_multiple_of(4),
+                    principal: principal.clone(),
+                    reason: reason.clone(),
+                    raise_budget: 0.0,
+                })
             }),
             31 => self.on_current(op, |run| {
                 let steps: Vec<_> = run.steps().keys().filter(|id| id.is_plain()).cloned().collect();
@@ -168,7 +174,7 @@ impl World {
                 })
             }),
             35 | 36 => self.on_current(op, |run| {
-                let children = run.steps().iter().filter_map(|(id, state)| Some((id.clone(), state.child.as_ref()?)));
+                let children = run.steps().iter().flat_map(|(id, state)| state.child_runs().map(|child| (id.clone(), child)));
                 let open = children.filter(|(_, child)| child.ended.is_none()).map(|(id, child)| (id, child.uid)).collect();
                 let (step, child) = pick(open, op)?;
                 let failure = Failure { kind: "Broken".into(), ..Failure::default() };
@@ -235,6 +241,10 @@ impl World {
                     })
                 });
             }
+            59 if op.variant.is_multiple_of(2) => self.on_step(op, StepStatus::Leased, |_, attempt, _| {
+                let entry = JournalEntry { kind: JournalKind::Begin, child: "other".into(), value: Some(payload(4)), ..Default::default() };
+                Command::Journal { attempt, offset: 0, entries: vec![entry] }
+            }),
             59 => self.on_step(op, StepStatus::Leased, |_, attempt, _| Command::Abandon { attempt, reason: "lost".into() }),
             60 | 61 => self.on_step(op, StepStatus::Leased, |_, attempt, variant| Command::ReportUsage {
                 attempt,
