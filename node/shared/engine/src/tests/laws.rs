@@ -180,6 +180,8 @@ pub(super) fn history(world: &World) {
             | EventKind::SlotReleased
             | EventKind::ChildEnded { .. }
             | EventKind::NoReturnBound { .. } => {}
+            EventKind::FunctionChanged { change, .. }
+                if matches!(**change, crate::FunctionChange::Child { news: crate::ChildNews::Ended { .. }, .. }) => {}
             _ => assert!(!run_ended, "nothing follows the end of a run: {event:?}"),
         }
         let about_scope = matches!(
