@@ -76,7 +76,7 @@ pub(crate) struct TimersArguments {
     pub store: ShardStore,
     pub clock: Arc<dyn Clock>,
     pub dispatcher: Dispatcher,
-    /// See [`permits`].
+    /// See `permits`.
     pub permits: Arc<Semaphore>,
     /// The shards of a group take turns with long scans, so that these take one thread at most.
     pub long_scans: Arc<Mutex<()>>,
