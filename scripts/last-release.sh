@@ -79,7 +79,8 @@ suite_typescript() {
     ln -s "$root/client/typescript/node_modules" .
     node_modules/.bin/tsc --project conformance
     node_modules/.bin/tsc --project test
-    node --test --test-concurrency=2 --test-reporter=spec --test-name-pattern="^(?!$planted|$waits)" test/*.test.js build/examples/*.test.mjs
+    # Node.js 20 has no option to skip tests. It runs a test if the pattern fits its name, or that of its file's root.
+    node --test --test-concurrency=2 --test-reporter=spec --test-name-pattern="^(?!<root>|$planted|$waits)" test/*.test.js build/examples/*.test.mjs
 }
 
 suite_go() {
