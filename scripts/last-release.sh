@@ -56,12 +56,17 @@ without_python_test() { # without_python_test TEST REASON
     export PYTEST_ADDOPTS+=" --deselect tests/$1"
 }
 
+without_lines() { # without_lines FILE TEXT REASON: the other assertions of the test stay
+    left_out "the lines of $1 with \"$2\"" "$3"
+    grep -vF "$2" "$old/$1" >"$old/$1.new"
+    mv "$old/$1.new" "$old/$1"
+}
+
 suite_python() {
     todays scripts/{python,runtime,conda}.sh client/python/{src,pyproject.toml,requirements-dev.txt}
     without_python_test test_package.py::test_the_version_is_that_of_the_programs "it expects the number of the release"
     without_python_test test_package.py::test_the_descriptors_are_those_of_the_api "it expects a copy of the release's API"
-    without_python_test test_crashes.py::test_the_crashes_find_a_planted_mistake "it changes the source of the release"
-    without_python_test test_play.py::test_a_suspension_cannot_be_caught_and_two_waits_are_refused "it expects that two waits fail"
+    without_lines client/python/tests/test_play.py 'assert play(twice)' "two waits at once are no longer refused"
     "$old/scripts/python.sh" test
 }
 
@@ -69,9 +74,9 @@ suite_typescript() {
     PATH=$(scripts/runtime.sh node)
     scripts/typescript.sh install
     todays client/typescript/{src,dist,package.json}
-    local planted="the random functions show it if" waits="wrong calls fail the task before they have an effect"
-    left_out "$planted ..." "they change the source of the release"
-    left_out "$waits" "it expects that two waits fail"
+    without_lines client/typescript/test/play.test.js '/one wait at a time/' "two waits at once are no longer refused"
+    local planted="the random functions show it if (entries are handed over|a step begins before|an entry is handed over)"
+    left_out "$planted" "they replace lines of the release's source that today's does not have"
     # This test reads its number from Cargo.toml.
     left_out "the library has the version of Quorus" "it expects the number of the release, so it gets today's"
     todays Cargo.toml
@@ -80,7 +85,7 @@ suite_typescript() {
     node_modules/.bin/tsc --project conformance
     node_modules/.bin/tsc --project test
     # Node.js 20 has no option to skip tests. It runs a test if the pattern fits its name, or that of its file's root.
-    node --test --test-concurrency=2 --test-reporter=spec --test-name-pattern="^(?!<root>|$planted|$waits)" test/*.test.js build/examples/*.test.mjs
+    node --test --test-concurrency=2 --test-reporter=spec --test-name-pattern="^(?!<root>|$planted)" test/*.test.js build/examples/*.test.mjs
 }
 
 suite_go() {
