@@ -11,7 +11,7 @@ use crate::{
     run::Instance,
 };
 
-/// A run recognises at least so many of the last signals that a function has taken, if they are sent again.
+/// The least number of taken signals whose ids a run keeps, so that it ignores them if they are sent again.
 const SIGNALS_REMEMBERED: usize = 1_000;
 /// Bounds the event that forgets signals.
 const FORGOTTEN_MAX: usize = 25_000;
