@@ -58,6 +58,7 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         restores: 0,
         format: quorus_engine::FORMAT_NEWEST,
         last_lines: &|_, _| None,
+        refuses_child: &|_, _| None,
         is_cost: &|_| false,
         policies: &quorus_engine::NoPolicies,
         credits: &mut room,

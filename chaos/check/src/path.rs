@@ -16,6 +16,11 @@ pub(super) fn undoes(path: &str) -> Option<&str> {
     path.strip_suffix(COMPENSATION)
 }
 
+/// True for a compensation, and for a step inside of one.
+pub(super) fn is_undoing(path: &str) -> bool {
+    path.contains(COMPENSATION)
+}
+
 /// The path as the shape of the workflow has it: `items[3].a` becomes `items[].a`.
 pub fn in_shape(path: &str) -> String {
     let mut shape = String::with_capacity(path.len());
@@ -58,9 +63,9 @@ impl<'s> Plan<'s> {
         Self { shape, steps: shape.steps.iter().map(|step| (step.step.as_str(), step)).collect() }
     }
 
-    /// The step that a path belongs to. A compensation belongs to the step that it compensates.
+    /// The step that a path belongs to. A compensation, and each step in it, belongs to the step that it compensates.
     pub(super) fn step(&self, path: &str) -> Option<&'s StepShape> {
-        self.steps.get(in_shape(undoes(path).unwrap_or(path)).as_str()).copied()
+        self.steps.get(in_shape(path.split_once(COMPENSATION).map_or(path, |(step, _)| step)).as_str()).copied()
     }
 
     /// True if the shape has groups, but does not say which steps are in them.

@@ -413,6 +413,7 @@ async fn approve(shared: &Shared, client: &mut WireClient, run: &RunPlan, seen: 
         let principal = client.principal();
         let call = Call::Approve { run_id: run.run_id.clone(), step: step.step.clone(), subject: principal.subject.clone(), approve };
         let request = v1::ApproveStepRequest {
+            values: None,
             namespace: namespace(),
             run_id: run.run_id.clone(),
             step: step.step.clone(),

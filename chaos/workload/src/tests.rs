@@ -68,7 +68,7 @@ impl<'w> World<'w> {
         for (name, times) in definition.signals() {
             for number in 0..times {
                 let (name, id) = (name.clone(), format!("{name}-{number}"));
-                self.later(1_500, Command::Signal { name, id, payload: None, principal: somebody() });
+                self.later(1_500, Command::Signal { name, id, payload: None, principal: somebody(), with_start: false });
             }
         }
         loop {
@@ -120,6 +120,7 @@ impl<'w> World<'w> {
             restores: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
+            refuses_child: &|_, _| None,
             is_cost: &|_| false,
             policies: if self.catalogue.policies.is_empty() { &quorus_engine::NoPolicies } else { &*POLICIES },
             credits: &mut credits,
@@ -168,7 +169,7 @@ impl<'w> World<'w> {
                 let definition = &self.catalogue.get(&self.run.info().workflow).unwrap().definition;
                 if let Some(approve) = definition.approval(step.as_str()) {
                     let (step, principal) = (step.clone(), somebody());
-                    self.later(500, Command::Approve { step, approve, principal, reason: "x".to_owned() });
+                    self.later(500, Command::Approve { values: None, step, approve, principal, reason: "x".to_owned() });
                 }
             }
             EventKind::ChildRequested { step, child, workflow, input, .. } => {

@@ -181,6 +181,8 @@ fn as_the_worker_says(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attemp
             }
             (!said && !not_begun).then_some("recorded as failed, but no ledger says so")
         }
+        // A signal with a start makes a function wait again that has returned.
+        "suspended" if !ended.signal.is_empty() && ends.iter().any(|end| end.outcome == "succeeded") => None,
         "suspended" => (!ends.iter().any(|end| matches!(end.outcome.as_str(), "suspended" | "lost")))
             .then_some("recorded as suspended, but no ledger says so"),
         _ => return,

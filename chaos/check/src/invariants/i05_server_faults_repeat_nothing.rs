@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use quorus_proto::v1::EventType;
+use quorus_proto::v1::{EventType, HistoryEvent, JournalKind};
 use serde_json::Value;
 
 use crate::{
@@ -78,8 +78,20 @@ fn ending(joined: &Joined<'_>, run: &RunView<'_>, view: &StepView<'_>, attempt: 
             findings.expect_or_excuse(holds, || lease().end_of_holder(), || wrong("a healthy worker gave its task back"));
         }
         "failed" | "timed_out" | "suspended" | "blocked" | "continued" => findings.look(),
+        "cancelled"
+            if next.is_some_and(|next| {
+                view.of_type(EventType::StepJournaled).any(|(_, entry)| is_stop_between(entry, ended, next.leased))
+            }) =>
+        {
+            findings.look();
+        }
         _ => findings.expect(next.is_none(), || wrong("the step was granted again without a reported failure")),
     }
+}
+
+/// A function that tidies up gets one more attempt after its cancellation.
+fn is_stop_between(event: &HistoryEvent, from: &HistoryEvent, to: &HistoryEvent) -> bool {
+    (from.sequence..to.sequence).contains(&event.sequence) && event.journal.as_ref().is_some_and(|entry| entry.kind() == JournalKind::Stop)
 }
 
 fn effects(joined: &Joined<'_>, run: &RunView<'_>, attempt: &Attempt<'_>, input: &Value, findings: &mut Findings) {

@@ -59,7 +59,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
 }
 
 fn stopped_first(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings) {
-    for granted in run.of_type(EventType::StepLeased).filter(|event| path::undoes(&event.step).is_some()) {
+    for granted in run.of_type(EventType::StepLeased).filter(|event| path::is_undoing(&event.step)) {
         let Some(undo) = joined.executions(run.uid(), &granted.step).iter().find(|undo| undo.token == granted.token) else { continue };
         let is_earlier = |event: &&HistoryEvent| event.sequence < granted.sequence;
         let has_ended = |asked: &&HistoryEvent| {
@@ -76,9 +76,7 @@ fn stopped_first(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings
         let children = children.flatten().filter_map(|uid| joined.runs.get(uid));
         let children = children.filter_map(|child| Some((child, child.of_type(EventType::RunEnded).next()?.sequence)));
         for (owner, before) in children.chain([(run, granted.sequence)]) {
-            for ended in
-                owner.of_type(EventType::AttemptEnded).filter(|ended| ended.sequence < before && path::undoes(&ended.step).is_none())
-            {
+            for ended in owner.of_type(EventType::AttemptEnded).filter(|ended| ended.sequence < before && !path::is_undoing(&ended.step)) {
                 for work in joined.executions(owner.uid(), &ended.step).iter().filter(|work| work.attempt == ended.attempt) {
                     let cause = || joined.cannot_stop(work).then_some("the worker was frozen, or misbehaves");
                     findings.expect_or_excuse(work.last_deed_us() <= undo.begun_us(), cause, || {
@@ -123,6 +121,8 @@ impl<'e> Undoing<'_, 'e> {
     fn follow(&mut self, event: &'e HistoryEvent, findings: &mut Findings) {
         let step = event.step.as_str();
         match event.r#type() {
+            // A compensation with a template counts as a whole.
+            _ if path::is_undoing(step) && path::undoes(step).is_none() => {}
             EventType::AttemptEnded => self.doubt(event),
             EventType::StepEnded => match path::undoes(step) {
                 None => self.ended(event),
@@ -131,7 +131,7 @@ impl<'e> Undoing<'_, 'e> {
                 }
                 Some(_) => {}
             },
-            EventType::StepQueued | EventType::StepLeased | EventType::ChildCompensationRequested => {
+            EventType::StepQueued | EventType::StepLeased | EventType::ScopeStarted | EventType::ChildCompensationRequested => {
                 if let Some(undone) = path::undoes(step) {
                     self.begins(undone, event, findings);
                 }

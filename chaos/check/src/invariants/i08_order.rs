@@ -36,7 +36,7 @@ pub(crate) const INVARIANT: Invariant = Invariant { id: "I8", title: "steps in o
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values().filter(|run| run.plan.is_some()) {
         order(joined, run, findings);
-        for (step, view) in run.steps.iter().filter(|(step, _)| path::undoes(step).is_none()) {
+        for (step, view) in run.steps.iter().filter(|(step, _)| !path::is_undoing(step)) {
             begins(joined, run, step, findings);
             once(joined, run, step, view, findings);
         }
@@ -69,7 +69,7 @@ fn order(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings) {
         let passed =
             event.r#type() == EventType::StepEnded && (event.outcome == "operator" || event.step_status() == StepStatus::Cancelled);
         let first = !std::mem::replace(begun.entry(step).or_default(), true);
-        if first && !passed && path::undoes(step).is_none() {
+        if first && !passed && !path::is_undoing(step) {
             for need in run.planned(step).map(|planned| planned.needs.as_slice()).unwrap_or_default() {
                 let Some(need) = path::beside(step, need) else { continue };
                 findings.expect(ended.contains_key(need.as_str()), || {

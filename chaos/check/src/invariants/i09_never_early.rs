@@ -118,7 +118,7 @@ fn fired(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>
             _ => {}
         }
     }
-    let Some(planned) = run.planned(step).filter(|planned| planned.wait_ms > 0 && path::undoes(step).is_none()) else { return };
+    let Some(planned) = run.planned(step).filter(|planned| planned.wait_ms > 0 && !path::is_undoing(step)) else { return };
     for (_, event) in view.of_type(EventType::StepWaiting) {
         let wait_ms = due_ms(event).map_or(0, |due| due - wall_ms(event));
         findings.expect(wait_ms >= signed(planned.wait_ms), || {
@@ -167,7 +167,7 @@ fn timed_out(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView
 
 /// Checks the timeouts whose deadlines the history does not show.
 fn planned_timeouts(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>, findings: &mut Findings) {
-    let Some((planned, (_, first))) = run.planned(step).zip(view.events.first()).filter(|_| path::undoes(step).is_none()) else { return };
+    let Some((planned, (_, first))) = run.planned(step).zip(view.events.first()).filter(|_| !path::is_undoing(step)) else { return };
     for (_, event) in &view.events {
         let is_due = match failure(event) {
             "QuorusStepTimeout" if planned.timeout_ms > 0 => wall_ms(event) >= wall_ms(first) + signed(planned.timeout_ms),
@@ -206,7 +206,7 @@ fn run_timeout(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings) 
 
 /// Checks the pauses between attempts, and the number of failed attempts, against the shape.
 fn retries(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &StepView<'_>, findings: &mut Findings) {
-    let Some(planned) = run.planned(step).filter(|_| path::undoes(step).is_none()) else { return };
+    let Some(planned) = run.planned(step).filter(|_| !path::is_undoing(step)) else { return };
     let mut failed: BTreeMap<(u32, usize), Vec<&HistoryEvent>> = BTreeMap::new();
     for (position, attempt) in view.attempts.iter().enumerate() {
         let Some(ended) = attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "failed" | "timed_out")) else { continue };

@@ -231,6 +231,7 @@ fn while_cancelled(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findin
     let (mut cancel, mut needs_attention) = (None, false);
     // The phases of the run and of its open containers.
     let mut phases: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut tidying = std::collections::BTreeSet::new();
     for event in &run.record.events {
         let wrong = move |summary: &str| {
             Counterexample::new(run.name(), summary)
@@ -241,7 +242,10 @@ fn while_cancelled(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findin
             EventType::RunCancelRequested => (cancel, needs_attention) = (Some(event), false),
             EventType::AttentionRequested => needs_attention = true,
             EventType::PhaseChanged => _ = phases.insert(&event.step, &event.phase),
-            EventType::StepEnded => _ = phases.remove(event.step.as_str()),
+            EventType::StepEnded => _ = (phases.remove(event.step.as_str()), tidying.remove(&event.step)),
+            EventType::StepJournaled if event.journal.as_ref().is_some_and(|entry| entry.kind() == quorus_proto::v1::JournalKind::Stop) => {
+                tidying.insert(&event.step);
+            }
             EventType::RunReopened => {
                 phases.insert("", &event.phase);
                 cancel = cancel.filter(|_| !matches!(event.phase.as_str(), "running" | "rewinding"));
@@ -249,7 +253,7 @@ fn while_cancelled(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findin
             EventType::StepLeased if cancel.is_some() => {
                 let observes = phases.values().any(|phase| *phase == "observing");
                 let cause = || observes.then_some("a step observed a failure").or(needs_attention.then_some("the run needed attention"));
-                let cleans_up = path::undoes(&event.step).is_some() || phases.get("") == Some(&"finally");
+                let cleans_up = path::is_undoing(&event.step) || tidying.contains(&event.step) || phases.get("") == Some(&"finally");
                 findings.expect_or_excuse(cleans_up, cause, || wrong("a step was granted after the run was cancelled"));
             }
             EventType::RunEnded if cancel.is_some() => {
@@ -269,7 +273,7 @@ fn after_cancel(joined: &Joined<'_>, run: &RunView<'_>, findings: &mut Findings)
     });
     let Some(cancelled) = acked.min_by_key(|operation| operation.acked_us()) else { return };
     let latest = cancelled.acked_us().saturating_add(joined.lease_us()).saturating_add(joined.clock.slack_us);
-    for step in run.steps.keys().filter(|step| path::undoes(step).is_none()) {
+    for step in run.steps.keys().filter(|step| !path::is_undoing(step)) {
         for execution in joined.executions(run.uid(), step).iter().filter(|execution| execution.token < cancel.sequence) {
             let hit = joined.worker_was_hit(execution.worker, cancelled.acked_us(), execution.begun_us());
             let cause = || hit.then_some("a fault hit the worker");

@@ -27,7 +27,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             let events = || view.events.iter().map(|(_, event)| *event);
             let told = |event: &HistoryEvent| joined.clock.event(event);
             let denied: Vec<&HistoryEvent> = events().filter(|event| is_denial(event)).collect();
-            if shape.denied && path::undoes(step).is_none() {
+            if shape.denied && !path::is_undoing(step) {
                 let given: Vec<&HistoryEvent> =
                     events().filter(|event| matches!(event.r#type(), EventType::StepQueued | EventType::StepLeased)).collect();
                 let executions = joined.executions(run.uid(), step);

@@ -140,6 +140,7 @@ impl Repairs {
 #[derive(Clone, Copy)]
 pub(super) enum Repair {
     Retry,
+    RetryWithJournal,
     Restart(&'static str),
     Skip(&'static str),
     Compensate,
@@ -150,7 +151,7 @@ impl Repair {
     /// Sends the request until it is acknowledged. With the same `turn`, it is the same request.
     pub(super) async fn send(self, caller: &Caller, id: &str, turn: usize, then: &Prediction) -> anyhow::Result<()> {
         let (kind, step) = match self {
-            Retry => ("retry", ""),
+            Retry | Self::RetryWithJournal => ("retry", ""),
             Restart(step) => ("restart", step),
             Skip(step) => ("skip", step),
             Compensate => ("compensate", ""),
@@ -161,6 +162,9 @@ impl Repair {
             let (run_id, step, request_id, reason) = (id.to_owned(), step.to_owned(), reason.clone(), reason.clone());
             match self {
                 Retry => client.retry_run(v1::RetryRunRequest { run_id, request_id, reason, ..Default::default() }).await,
+                Self::RetryWithJournal => {
+                    client.retry_run(v1::RetryRunRequest { run_id, request_id, reason, keep_journal: true, ..Default::default() }).await
+                }
                 Restart(_) => client.restart_run(v1::RestartRunRequest { run_id, step, request_id, reason, ..Default::default() }).await,
                 Skip(_) => client.skip_step(v1::SkipStepRequest { run_id, step, request_id, reason, ..Default::default() }).await,
                 Compensate => client.compensate_run(v1::CompensateRunRequest { run_id, request_id, reason, ..Default::default() }).await,

@@ -33,6 +33,11 @@ struct Member {
 }
 
 impl InputArgs {
+    /// For a command whose `--input` has other help.
+    pub(crate) fn of(input: Vec<String>) -> Self {
+        Self { input }
+    }
+
     pub(crate) fn is_given(&self) -> bool {
         !self.input.is_empty()
     }
@@ -82,11 +87,20 @@ impl Input {
 
     /// The input as JSON, with the types that this workflow asks for. `None` if there is no input.
     pub(crate) fn json(&self, workflow: Option<&v1::Workflow>) -> Result<Option<String>, Failure> {
+        let schema = workflow.and_then(|workflow| workflow.spec.as_ref()?.input_schema.as_ref());
+        self.json_by(schema.map_or("", |schema| &schema.json))
+    }
+
+    /// Like [`Input::json`], with the text of a schema. That is empty if there is none.
+    pub(crate) fn json_by(&self, schema: &str) -> Result<Option<String>, Failure> {
         if self.members.is_empty() {
             return Ok(self.whole.clone());
         }
-        let schema = workflow.and_then(|workflow| serde_json::from_str(&workflow.spec.as_ref()?.input_schema.as_ref()?.json).ok());
-        Ok(Some(self.typed(&schema.unwrap_or_default())?.to_string()))
+        Ok(Some(self.typed(&serde_json::from_str(schema).unwrap_or_default())?.to_string()))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.whole.is_none() && self.members.is_empty()
     }
 
     /// Like [`Input::json`], for a version of a workflow that the cluster has; 0 means the latest.

@@ -119,9 +119,14 @@ impl Resource {
     /// Number of steps of a workflow, without compensations. `None` for other kinds.
     pub(crate) fn steps(&self) -> Option<usize> {
         match self {
-            Self::Workflow { loaded, .. } => {
-                Some(loaded.plan.steps.iter().filter(|step| !matches!(step.role, quorus_engine::Role::Compensation { .. })).count())
-            }
+            Self::Workflow { loaded, .. } => Some(
+                loaded
+                    .plan
+                    .steps
+                    .iter()
+                    .filter(|step| !matches!(step.role, quorus_engine::Role::Compensation { .. } | quorus_engine::Role::Undoing))
+                    .count(),
+            ),
             Self::Other { .. } => None,
         }
     }

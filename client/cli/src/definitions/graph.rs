@@ -271,7 +271,7 @@ impl<'p> Scopes<'p> {
     }
 
     fn lines(&self, step: &PlannedStep) -> Vec<String> {
-        let name = if step.role == RoleName::Compensation { format!("undo {}", step.of) } else { step.step.clone() };
+        let name = if step.role == RoleName::Compensation && !step.of.is_empty() { format!("undo {}", step.of) } else { step.step.clone() };
         let mut lines = vec![name, kind(step)];
         if !step.condition.is_empty() {
             lines.push(format!("if {}", cut(&step.condition, CONDITION_CHARS)));

@@ -111,7 +111,7 @@ impl Fault {
 
 /// The name of a step in the table, without items.
 pub(super) fn row_of_step(run: &str, step: &StepId) -> String {
-    without_items(run, &step.undoes().unwrap_or_else(|| step.clone()))
+    without_items(run, &step.as_str().split_once(":compensate").map_or_else(|| step.clone(), |(undone, _)| undone.into()))
 }
 
 fn without_items(run: &str, step: &StepId) -> String {
@@ -125,7 +125,7 @@ fn numbered(name: &str, nth: usize) -> String {
 
 impl Point {
     pub(super) fn is_undo(&self) -> bool {
-        self.execution.step.undoes().is_some()
+        self.execution.step.is_undoing()
     }
 
     /// The row of the task.

@@ -49,7 +49,9 @@ fn add_planned(setup: &Setup, workflows: &[&String], (run, is_body): (&str, bool
         Resource::Workflow { loaded, .. } if workflows.last() == Some(&&loaded.plan.name) => Some(&loaded.plan.steps),
         _ => None,
     });
-    for step in found.into_iter().flatten().filter(|step| !matches!(step.role, Role::Compensation { .. } | Role::Guard { .. })) {
+    for step in
+        found.into_iter().flatten().filter(|step| !matches!(step.role, Role::Compensation { .. } | Role::Undoing | Role::Guard { .. }))
+    {
         let (row, is_body) = (row_of_step(run, &step.id), is_body && step.role == Role::Body);
         match &step.kind {
             PlannedKind::Task(task) => {

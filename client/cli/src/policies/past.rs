@@ -54,7 +54,7 @@ impl History {
             }
             EventType::StepQueued | EventType::StepLeased => {
                 let is_first = self.open.insert(event.step.clone());
-                if is_first && StepId::from(event.step.as_str()).undoes().is_none() {
+                if is_first && !StepId::from(event.step.as_str()).is_undoing() {
                     self.begun.push(event);
                 }
             }

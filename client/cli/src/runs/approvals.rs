@@ -14,6 +14,7 @@ use super::{
 use crate::{
     base::{
         Failure, Format, Globals, client,
+        input::{self, Input, InputArgs},
         namespaces::{Listed, Scope},
     },
     output::{render, term, text::plural},
@@ -33,6 +34,35 @@ pub(crate) enum Command {
         #[command(flatten)]
         scope: Scope,
     },
+}
+
+/// The values for an approval.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct ValueArgs {
+    /// A value that the approval asks for, as KEY=VALUE or KEY:=JSON, which may be repeated; or all of them as JSON, @FILE, or - for stdin
+    #[arg(long, short, value_name = "INPUT")]
+    input: Vec<String>,
+}
+
+impl ValueArgs {
+    pub(super) fn read(self) -> Result<Input, Failure> {
+        InputArgs::of(self.input).read()
+    }
+}
+
+/// The values with the types that this step asks for.
+fn typed(values: &Input, step: Option<&v1::StepState>) -> Result<Option<v1::Payload>, Failure> {
+    let schema = step.and_then(|step| step.approval.as_ref()).map_or("", |approval| &approval.input_schema);
+    values.json_by(schema).map(input::payload)
+}
+
+/// Like [`typed`], for a step of a run.
+pub(super) async fn typed_for(client: &Client, values: &Input, run_id: &str, step: &str) -> Result<Option<v1::Payload>, Failure> {
+    if values.is_empty() {
+        return Ok(None);
+    }
+    let run = client.run_outline(v1::GetRunRequest { run_id: run_id.to_owned(), ..Default::default() }).await?;
+    typed(values, run.steps.iter().find(|state| state.step == step))
 }
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
@@ -61,13 +91,21 @@ pub(super) async fn waiting(client: &Client, scope: Scope, role: &str, limit: us
 }
 
 /// Approves or rejects the step that waits in each of the runs that a filter finds. Runs without such a step are left alone.
-pub(super) async fn decide_waiting(client: &Client, globals: &Globals, targets: Targets, why: &Why, reject: bool) -> Result<(), Failure> {
+/// With `only`, other steps are left alone, too.
+pub(super) async fn decide_waiting(
+    client: &Client,
+    globals: &Globals,
+    (targets, only): (Targets, Option<&str>),
+    (why, values): (&Why, &Input),
+    reject: bool,
+) -> Result<(), Failure> {
     let (name, done) = if reject { ("reject", "rejected") } else { ("approve", "approved") };
     let verb = Verb { noun: "step", ..Verb::of_runs(name, done, "status=open") };
     let runs: BTreeSet<_> = bulk::found(client, &targets, verb).await?.into_iter().map(|run| run.run_uid).collect();
     let mut approvals = waiting(client, Scope::default(), "", usize::MAX).await?.entries;
     approvals.retain(|approval| runs.contains(&approval.run_uid));
     let step = |approval: &v1::PendingApproval| approval.step.as_ref().map(|step| step.step.clone()).unwrap_or_default();
+    approvals.retain(|approval| only.is_none_or(|only| only == step(approval)));
     let mut steps = BTreeMap::new();
     for approval in &approvals {
         if let Some(other) = steps.insert(&approval.run_uid, step(approval)) {
@@ -83,10 +121,11 @@ pub(super) async fn decide_waiting(client: &Client, globals: &Globals, targets: 
         let value = || json!({"approvals": approvals.iter().map(render::value).collect::<Vec<_>>()});
         return term::print_as(globals, value, || view::approvals(&approvals));
     }
-    let found = approvals.into_iter().map(|approval| (approval.run_id.clone(), approval)).collect();
-    bulk::all(globals, client, &targets, verb, found, |client, approval: v1::PendingApproval| {
+    let with_values = |approval: v1::PendingApproval| Ok((approval.run_id.clone(), (typed(values, approval.step.as_ref())?, approval)));
+    let found = approvals.into_iter().map(with_values).collect::<Result<_, Failure>>()?;
+    bulk::all(globals, client, &targets, verb, found, |client, (values, approval): (Option<v1::Payload>, v1::PendingApproval)| {
         let (run_id, reason, principal) = (approval.run_id.clone(), why.reason.clone(), why.principal(globals));
-        let request = v1::ApproveStepRequest { run_id, step: step(&approval), reject, reason, principal, ..Default::default() };
+        let request = v1::ApproveStepRequest { run_id, step: step(&approval), reject, reason, principal, values, ..Default::default() };
         async move {
             bulk::must_be_same(&client, approval.run_id, &approval.run_uid).await?;
             client.approve_step(request).await.map(Some)

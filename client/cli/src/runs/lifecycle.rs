@@ -27,7 +27,12 @@ pub(crate) enum Command {
     /// Send a signal to a run, which can be started for it
     Signal(Signal),
     /// Approve a waiting approval step, of one run or of all that flags select
-    Approve(Decide),
+    Approve {
+        #[command(flatten)]
+        decide: Decide,
+        #[command(flatten)]
+        values: approvals::ValueArgs,
+    },
     /// Reject a waiting approval step: it fails
     Reject(Decide),
     /// Begin no new attempts of runs until they are resumed
@@ -202,8 +207,8 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     let client = client::connect(globals)?;
     match command {
         Command::Signal(args) => signal(&client, globals, args).await,
-        Command::Approve(args) => decide(&client, globals, args, false).await,
-        Command::Reject(args) => decide(&client, globals, args, true).await,
+        Command::Approve { decide: args, values } => decide(&client, globals, args, &values.read()?, false).await,
+        Command::Reject(args) => decide(&client, globals, args, &input::Input::default(), true).await,
         Command::Pause(Many { targets, reason }) => {
             let verb = Verb::of_runs("pause", "paused", "status=open");
             bulk::each(globals, targets, verb, |client, run| {
@@ -315,15 +320,16 @@ async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), 
     changed(globals, &answer.run.unwrap_or_default())
 }
 
-async fn decide(client: &Client, globals: &Globals, args: Decide, reject: bool) -> Result<(), Failure> {
+async fn decide(client: &Client, globals: &Globals, args: Decide, values: &input::Input, reject: bool) -> Result<(), Failure> {
     let Decide { id, step, why, select, dry_run, pace } = args;
     why.must_explain(reject)?;
     if !select.is_empty() {
         let targets = Targets { ids: Vec::new(), select, dry_run, pace };
         // Without a run, the first argument is the step.
         return match (id, step) {
-            (None, _) => approvals::decide_waiting(client, globals, targets, &why, reject).await,
-            (Some(step), None) => many::decide(globals, &step, targets, &why, reject).await,
+            (None, _) => approvals::decide_waiting(client, globals, (targets, None), (&why, values), reject).await,
+            (Some(step), None) if values.is_empty() => many::decide(globals, &step, targets, &why, reject).await,
+            (Some(step), None) => approvals::decide_waiting(client, globals, (targets, Some(&step)), (&why, values), reject).await,
             (Some(_), Some(_)) => Err(Failure::usage("name a run, or say which with flags, but not both")),
         };
     }
@@ -337,9 +343,12 @@ async fn decide(client: &Client, globals: &Globals, args: Decide, reject: bool) 
         return term::print_as(globals, || serde_json::json!({"run_id": run, "step": name}), line);
     }
     let (run_id, step, principal) = (run.clone(), name.clone(), why.principal(globals));
-    let request = v1::ApproveStepRequest { run_id, step, reject, reason: why.reason, principal, ..Default::default() };
+    let values = approvals::typed_for(client, values, &run, &name).await?;
+    let request = v1::ApproveStepRequest { run_id, step, reject, reason: why.reason, principal, values, ..Default::default() };
     match client.approve_step(request).await {
         Ok(run) => changed(globals, &run),
+        Err(error) if error.reason() == "INVALID_ARGUMENT" && !reject => Err(Failure::from(error)
+            .hint("the first approver gives each value as `--input KEY=VALUE`; `quorus approvals list -o yaml` shows the schema")),
         Err(error) => Err(names::of_step(client, &run, &name, error).await),
     }
 }

@@ -92,7 +92,7 @@ pub(crate) fn approvals(approvals: &[PendingApproval]) -> String {
             by.join(", "),
             age(step.ready_at.as_ref()),
             time(step.due_at.as_ref()),
-            brief(&approval.description, DESCRIPTION_MAX),
+            brief(format!("{} {}", approval.description, approval.values).trim(), DESCRIPTION_MAX),
         ]
     };
     table::table(["RUN", "WORKFLOW", "STEP", "APPROVERS", "GIVEN", "BY", "AGE", "UNTIL", "DESCRIPTION"], approvals.iter().map(row))

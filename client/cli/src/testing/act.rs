@@ -94,13 +94,19 @@ fn command(action: &Action, index: usize) -> Result<Command, String> {
     if let Some(signal) = &action.signal {
         let id = signal.id.clone().unwrap_or_else(|| format!("action-{index}"));
         let payload = signal.payload.as_ref().map(Payload::json);
-        commands.push(Command::Signal { name: signal.name.clone(), id, payload, principal: operator() });
+        commands.push(Command::Signal { name: signal.name.clone(), id, payload, principal: operator(), with_start: false });
     }
     for (word, approve) in [(&action.approve, true), (&action.reject, false)] {
         if let Some(approval) = word {
             let principal = principal(approval.by.as_deref().unwrap_or("approver"), &approval.roles);
             let step = StepId::from(approval.step.as_str());
-            commands.push(Command::Approve { step, approve, principal, reason: reason(&approval.reason) });
+            commands.push(Command::Approve {
+                step,
+                approve,
+                values: approval.values.as_ref().map(Payload::json),
+                principal,
+                reason: reason(&approval.reason),
+            });
         }
     }
     if let Some(cancel) = &action.cancel {

@@ -69,6 +69,8 @@ pub(crate) struct ApproveAction {
     #[serde(default)]
     pub(crate) roles: Vec<String>,
     #[serde(default)]
+    pub(crate) values: Option<serde_json::Value>,
+    #[serde(default)]
     pub(crate) reason: String,
 }
 

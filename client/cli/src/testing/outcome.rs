@@ -90,6 +90,7 @@ pub(crate) struct Fail {
     pub(crate) nothing_done: bool,
     pub(crate) non_retryable: bool,
     pub(crate) retry_after: Option<Delay>,
+    pub(crate) details: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -221,21 +222,23 @@ impl<'de> Deserialize<'de> for Fail {
             non_retryable: bool,
             #[serde(default)]
             retry_after: Option<Delay>,
+            #[serde(default)]
+            details: Option<serde_json::Value>,
         }
         struct FailVisitor;
         impl<'de> Visitor<'de> for FailVisitor {
             type Value = Fail;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("the type of a failure, or a mapping of type, message, nothing_done, non_retryable and retry_after")
+                f.write_str("the type of a failure, or a mapping of type, message, details, nothing_done, non_retryable and retry_after")
             }
             fn visit_str<E: de::Error>(self, kind: &str) -> Result<Fail, E> {
                 Ok(Fail { kind: kind.to_owned(), ..Fail::default() })
             }
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Fail, A::Error> {
-                let Fields { kind, message, nothing_done, non_retryable, retry_after } =
+                let Fields { kind, message, nothing_done, non_retryable, retry_after, details } =
                     Fields::deserialize(MapAccessDeserializer::new(map))?;
-                Ok(Fail { kind: kind.unwrap_or_else(|| "Failed".to_owned()), message, nothing_done, non_retryable, retry_after })
+                Ok(Fail { kind: kind.unwrap_or_else(|| "Failed".to_owned()), message, nothing_done, non_retryable, retry_after, details })
             }
         }
         deserializer.deserialize_any(FailVisitor)

@@ -196,6 +196,7 @@ impl<'t> World<'t> {
             restores: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
+            refuses_child: &|_, _| None,
             is_cost: &|_| false,
             policies: self.policies,
             credits: &mut credits,
@@ -413,7 +414,7 @@ pub(super) fn failure(fail: &Fail) -> Failure {
     Failure {
         kind: fail.kind.clone(),
         message,
-        details: None,
+        details: fail.details.as_ref().map(Payload::json),
         nothing_done: fail.nothing_done,
         non_retryable: fail.non_retryable,
         retry_after: fail.retry_after.map(|delay| delay.0),

@@ -189,6 +189,7 @@ async fn run(function: Function, context: &TaskContext) -> Ending {
         Ok(Ok(output)) => succeeded(output),
         Ok(Err(TaskError::Failed(failure))) => failed(TaskError::Failed(failure)),
         Ok(Err(TaskError::Released)) => released(context),
+        Ok(Err(TaskError::Cancelled { nothing_done })) if context.is_tidying_up() => Ending::Cancelled(TaskCancelled { nothing_done }),
         Ok(Err(TaskError::Cancelled { nothing_done })) => stopped(context, nothing_done),
         Err(error) => match panic_message(error) {
             Some(message) => failed(TaskError::failed("Panic", message)),

@@ -9,8 +9,8 @@ use std::{
 
 use quorus_lease::Stored;
 use quorus_proto::v1::{
-    Failure, JournalAppend, JournalEntry, JournalKind, Payload, TaskContinued, TaskSuspended, task_outcome::Result as Ending,
-    task_suspended::Time,
+    Failure, JournalAppend, JournalEntry, JournalKind, JournalWait, JournalWaits, Payload, TaskContinued, TaskSuspended,
+    task_outcome::Result as Ending, task_suspended::Time,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -25,24 +25,30 @@ pub(super) struct Calls {
     /// Number of the entries that this attempt has appended.
     appended: u32,
     is_repairable: bool,
+    tidies_up: bool,
+    /// True once a call has told the function of its cancellation.
+    knows_stop: bool,
+    polls: bool,
     /// For the number of each recorded call, the index of its last entry. The end of a child run does not count.
     recorded: Option<HashMap<u32, usize>>,
     /// The outcome of the attempt, whatever its function returns.
     pub(super) end: Option<Result<Ending, TaskError>>,
 }
 
-/// The calls that need not be made again. A retry has cancelled the child runs before it that have no end.
+/// The calls that need not be made again. A retry starts the child runs again that have no end, or whose failure no call has followed.
 fn recorded(journal: &[JournalEntry]) -> HashMap<u32, usize> {
-    let (mut calls, mut open) = (HashMap::new(), HashMap::new());
+    let (mut calls, mut open, mut failed) = (HashMap::new(), HashMap::new(), Vec::new());
     for (index, entry) in journal.iter().enumerate() {
         match entry.kind() {
-            JournalKind::Retry => open.drain().for_each(|(_, call)| _ = calls.remove(&call)),
+            JournalKind::Retry => open.drain().map(|(_, call)| call).chain(failed.drain(..)).for_each(|call| _ = calls.remove(&call)),
             JournalKind::Wait if entry.begin > 0 => _ = open.remove(&(entry.begin as usize)),
             kind => {
+                failed.clear();
                 calls.insert(entry.call, index);
                 open.extend((kind == JournalKind::Begin).then_some((index + 1, entry.call)));
             }
         }
+        failed.extend((entry.kind() == JournalKind::Wait && entry.failure.is_some()).then_some(entry.call));
     }
     calls
 }
@@ -74,11 +80,23 @@ impl TaskContext {
         self.reported.calls.lock().is_repairable = self.task.format >= 6;
     }
 
+    /// If the step is cancelled after the function's first call, the function gets one more attempt. There its open call returns
+    /// [`TaskError::Cancelled`], and later steps are executed. It must not wait then.
+    pub fn tidy_up(&self) {
+        self.reported.calls.lock().tidies_up = self.task.format >= 6;
+    }
+
+    /// Polls each `receive` once before it is suspended, and ignores the answer. So a simulation has polls whose answers are lost.
+    #[doc(hidden)]
+    pub fn poll_in_vain(&self) {
+        self.reported.calls.lock().polls = self.task.format >= 6;
+    }
+
     /// Returns the error with which the function ends its round. It begins again with this input and an empty journal.
     pub fn continue_with(&self, input: &impl Serialize) -> TaskError {
         let input = json("continue_with", input).and_then(|input| self.like_output(input));
         let mut calls = self.reported.calls.lock();
-        let next = input.map(|input| TaskContinued { input: Some(input), repairable: calls.is_repairable, tidies_up: false });
+        let next = input.map(|input| TaskContinued { input: Some(input), repairable: calls.is_repairable, tidies_up: calls.tidies_up });
         calls.end.get_or_insert(next.map(Ending::Continued));
         TaskError::Released
     }
@@ -157,6 +175,12 @@ impl TaskContext {
         let execute = async |entry: JournalEntry| {
             let mut wait = TaskSuspended { journal_length: self.journal_length(), ..wait? };
             wait.waits.iter_mut().flat_map(|several| &mut several.waits).for_each(|wait| wait.entry = Some(entry.clone()));
+            if !wait.signals.is_empty() && self.reported.calls.lock().polls {
+                let waits = vec![JournalWait { entry: Some(entry.clone()), time: None, signals: wait.signals.clone() }];
+                let poll = Some(JournalWaits { waits, children: Vec::new() });
+                self.store(self.next_number(), Stored::Journal(JournalAppend { offset: wait.journal_length, entries: Vec::new(), poll }))
+                    .await?;
+            }
             self.reported.calls.lock().end = Some(Ok(Ending::Suspended(Box::new(TaskSuspended { entry: Some(entry), ..wait }))));
             Err(TaskError::Released)
         };
@@ -184,9 +208,9 @@ impl TaskContext {
         let invalid = |message: &str| TaskError::failed("InvalidStep", message).non_retryable();
         let name = self.secrets.mask_text(name).into_owned();
         let turn = self.reported.turn.try_lock();
-        let (done, end, repairable) = {
+        let (done, end, repairable, tidies_up) = {
             let calls = self.reported.calls.lock();
-            (calls.done, calls.end.clone(), calls.is_repairable)
+            (calls.done, calls.end.clone(), calls.is_repairable, calls.tidies_up)
         };
         let entry = match self.next_recorded().map(|index| &self.task.journal[index]) {
             _ if end.is_some() => return Err(end.and_then(Result::err).unwrap_or(TaskError::Released)),
@@ -194,11 +218,12 @@ impl TaskContext {
             _ if !self.task.has_journal => Err(invalid("durable functions need a cluster with format 5; upgrade all nodes")),
             Some(entry) if entry.kind() == kind && entry.name == name => Ok(entry.clone()),
             Some(entry) => Err(order_changed(&format!("call {} is `{name}`", done + 1), entry)),
+            None if self.learns_of_stop() => return Err(TaskError::Cancelled { nothing_done: false }),
             None if self.cancellation().is_some() => Err(TaskError::Cancelled { nothing_done: false }),
             None => {
                 let started_at = Some(SystemTime::now().into());
                 let (kind, call) = (kind.into(), done + 1);
-                execute(JournalEntry { kind, name, call, after: done, started_at, repairable, ..JournalEntry::default() }).await
+                execute(JournalEntry { kind, name, call, after: done, started_at, repairable, tidies_up, ..JournalEntry::default() }).await
             }
         };
         let mut calls = self.reported.calls.lock();
@@ -207,6 +232,20 @@ impl TaskContext {
             Err(error) => drop(calls.end.get_or_insert_with(|| Err(error.clone()))),
         }
         entry
+    }
+
+    pub(super) fn is_tidying_up(&self) -> bool {
+        self.reported.calls.lock().knows_stop
+    }
+
+    /// True for the first call without an entry of a function that tidies up. That call gets none, so each attempt learns it there.
+    fn learns_of_stop(&self) -> bool {
+        let mut calls = self.reported.calls.lock();
+        let learns = calls.tidies_up && !calls.knows_stop && self.task.journal.iter().any(|entry| entry.kind() == JournalKind::Stop);
+        if learns {
+            (calls.knows_stop, calls.done) = (true, calls.done + 1);
+        }
+        learns
     }
 
     pub(super) async fn append(&self, entry: JournalEntry) -> Result<(), TaskError> {

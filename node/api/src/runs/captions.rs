@@ -22,6 +22,9 @@ pub(crate) fn add_to_step(captions: &Captions<'_>, step: &mut v1::StepState) {
     step.item_name = captions.item_name(&step.step);
     if let Some(approval) = &mut step.approval {
         approval.description = captions.description(&step.step);
+        if !approval.input_schema.is_empty() {
+            approval.values = captions.values(&step.step);
+        }
     }
 }
 

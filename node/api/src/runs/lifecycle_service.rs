@@ -50,6 +50,7 @@ impl LifecycleService for Api {
         let command = |message: &v1::ApproveStepRequest| Command::Approve {
             step: StepId::from(message.step.as_str()),
             approve: !message.reject,
+            values: message.values.clone().map(from_proto::payload),
             principal: from_proto::principal(message.principal.clone()),
             reason: message.reason.clone(),
         };

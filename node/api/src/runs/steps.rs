@@ -143,6 +143,7 @@ impl StepsView<'_> {
                     approvers: approval.approvers.clone(),
                     required: approval.required,
                     exclude_starter: approval.exclude_starter,
+                    input_schema: approval.values.as_ref().map(|values| values.schema.to_string()).unwrap_or_default(),
                     decisions: state.map(decisions).unwrap_or_default(),
                     ..v1::ApprovalState::default()
                 });

@@ -4,7 +4,7 @@
 //! to a form that is already filled in. With `again` and `uid`, it is filled in with the input of that run.
 
 pub(super) mod again;
-mod fields;
+pub(super) mod fields;
 
 use std::collections::BTreeMap;
 

@@ -52,6 +52,7 @@ pub(super) fn check_distinct(
             restores: 0,
             format: system.format().number(),
             last_lines: &|_, _| None,
+            refuses_child: &|_, _| None,
             is_cost: &|_| false,
             policies: &quorus_engine::NoPolicies,
             credits: &mut NoCredits,

@@ -148,6 +148,24 @@ impl PlanCache {
         })
     }
 
+    /// Why the latest version of a workflow can't be started with this input. A fault of this node gives no reason.
+    pub(crate) fn refusal(
+        &self,
+        system: &SystemStore,
+        (namespace, name): (&str, &str),
+        input: Option<&quorus_engine::Payload>,
+    ) -> Option<String> {
+        let Some(found) = system.workflow(namespace, name, 0).ok()? else { return Some("it does not exist; apply it".to_owned()) };
+        let plan = self.compile(&found.digest, found.workflow).ok()?;
+        let schema = plan.input_schema.as_ref()?;
+        let text = input.map(|input| &input.data[..]).filter(|data| !data.is_empty()).unwrap_or(b"null");
+        let given: serde_json::Value = serde_json::from_slice(text).ok()?;
+        let given = quorus_language::with_defaults(schema, &given).unwrap_or(given);
+        // The message of a violation may quote a value, which those who see the run may not be allowed to see.
+        let wrong = quorus_language::Schema::compile(schema).ok()?.violations(&given).into_iter().next()?;
+        Some(format!("`input{}` does not fit its `input_schema`; change the code or the schema", wrong.path))
+    }
+
     fn cached(&self, digest: &[u8; 32]) -> Option<Arc<Plan>> {
         let mut plans = self.plans.lock();
         plans.used += 1;

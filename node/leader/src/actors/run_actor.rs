@@ -343,6 +343,7 @@ impl RunState {
             restores: context.system.restores(),
             format: context.system.format().number(),
             last_lines: &|step, attempt| context.dispatcher.last_lines(run.info().uid, step, attempt),
+            refuses_child: &|workflow, input| context.plans.refusal(&context.system, (&run.info().namespace, workflow), input),
             is_cost: &|unit| context.dispatcher.is_cost(unit),
             policies: &LeaderJudge { book: &resources.policies, of_start: of_start.as_ref() },
             credits: draw,

@@ -135,7 +135,7 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.due_at = step_deadline.map(time);
             wire.step_status = v1::StepStatus::Awaiting.into();
         }
-        EventKind::SignalReceived { name, id, payload: carried, principal: who } => {
+        EventKind::SignalReceived { name, id, payload: carried, principal: who, with_start: _ } => {
             wire.r#type = EventType::SignalReceived.into();
             wire.signal = name.clone();
             wire.signal_id = id.clone();
@@ -151,6 +151,7 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.outcome = if approval.approve { "approved" } else { "rejected" }.to_owned();
             wire.principal = Some(principal(&approval.principal));
             wire.reason = approval.reason.clone();
+            wire.payload = approval.values.as_ref().map(payload);
         }
         EventKind::ChildRequested { .. }
         | EventKind::ChildStarted { .. }

@@ -72,9 +72,9 @@ impl Signal {
     }
 
     /// The engine command that gives the signal to a run.
-    pub(super) fn command(&self, principal: &Principal) -> Command {
+    pub(super) fn command(&self, principal: &Principal, with_start: bool) -> Command {
         let Self { name, id, payload } = self.clone();
-        Command::Signal { name, id, payload, principal: principal.clone() }
+        Command::Signal { name, id, payload, principal: principal.clone(), with_start }
     }
 }
 
@@ -96,7 +96,7 @@ impl ChangeRun {
 
     fn command(&self) -> Command {
         match &self.change {
-            Change::Signal(signal) => signal.command(&self.principal),
+            Change::Signal(signal) => signal.command(&self.principal, false),
             Change::Cancel { reason, compensate } => {
                 Command::Cancel { principal: self.principal.clone(), reason: reason.clone(), compensate: *compensate }
             }

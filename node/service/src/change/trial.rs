@@ -45,6 +45,7 @@ impl<'c> Trial<'c> {
             restores: system.restores(),
             format: system.format().number(),
             last_lines: &|_, _| None,
+            refuses_child: &|_, _| None,
             is_cost: &|_| false,
             policies: book.policies(),
             credits: &mut NoCredits,
@@ -63,7 +64,7 @@ impl<'c> Trial<'c> {
 pub fn stopped_functions(run: &LoadedRun) -> impl Iterator<Item = (&StepId, u32)> {
     let is_undoing = run.head.compensation == Compensation::Running;
     run.steps.iter().filter_map(move |(id, state)| {
-        let has_stopped = matches!(state.status, StepStatus::Failed | StepStatus::Cancelled) && !state.handled && id.undoes().is_none();
+        let has_stopped = matches!(state.status, StepStatus::Failed | StepStatus::Cancelled) && !state.handled && !id.is_undoing();
         Some((id, state.journal.as_ref().filter(|_| has_stopped && !is_undoing)?.length))
     })
 }

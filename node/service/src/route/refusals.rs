@@ -24,6 +24,7 @@ fn code_of(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::RunEnded(_) => (Code::FailedPrecondition, reason::RUN_ENDED),
         Rejection::Paused | Rejection::HeldBack(_) => (Code::FailedPrecondition, reason::RUN_PAUSED),
         Rejection::UnknownSignal(_) => (Code::InvalidArgument, reason::UNKNOWN_SIGNAL),
+        Rejection::InvalidValues { .. } => (Code::InvalidArgument, reason::INVALID_ARGUMENT),
         Rejection::TooManySignals => (Code::ResourceExhausted, reason::TOO_MANY_SIGNALS),
         Rejection::RunTooLarge | Rejection::JournalRefused(_) => (Code::ResourceExhausted, reason::PAYLOAD_TOO_LARGE),
         Rejection::NotAwaitingApproval(_) | Rejection::CantSkip { .. } => (Code::FailedPrecondition, reason::STEP_NOT_WAITING),

@@ -92,7 +92,7 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
         check_payload(context, led.shard, request).await?;
     }
     let key = RunKey::new(&start.namespace, &start.run_id);
-    let send = async |permit| ask_run(led, &key, None, Ask::Command(signal.command(&start.principal)), Some(permit)).await;
+    let send = async |permit| ask_run(led, &key, None, Ask::Command(signal.command(&start.principal, true)), Some(permit)).await;
     let refused = |refusal: Refusal| run_error(&start.namespace, &start.run_id, &refusal);
     match send(context.admission.change()?).await {
         Ok(_) => return Ok(SignalledRun { shard: led.shard, existing: true, warnings: Vec::new() }),

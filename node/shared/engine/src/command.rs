@@ -143,6 +143,8 @@ pub enum Command {
         payload: Option<Payload>,
         /// Who sends the signal.
         principal: Principal,
+        /// True if the sender would have started a run for the signal.
+        with_start: bool,
     },
     /// A person approves or rejects an approval step.
     Approve {
@@ -150,6 +152,8 @@ pub enum Command {
         step: StepId,
         /// True to approve, false to reject. One rejection fails the step.
         approve: bool,
+        /// The values that the step asks for.
+        values: Option<Payload>,
         /// The person who decides.
         principal: Principal,
         /// Reason for the command, which the history shows.
@@ -395,6 +399,14 @@ pub enum Rejection {
         /// Name of the person.
         subject: String,
     },
+    /// The values of an approval can't be taken.
+    #[error("the values for step {step} are refused: {why}")]
+    InvalidValues {
+        /// The approval step.
+        step: StepId,
+        /// What is wrong, and what to do.
+        why: String,
+    },
     /// The identity of the person is not verified, and the cluster requires that for approvals.
     #[error("the claims of {0} are not verified, and the cluster does not allow unverified approvals")]
     Unverified(String),
@@ -499,6 +511,8 @@ pub struct Context<'a> {
     pub format: u32,
     /// What the command of this attempt of a step wrote last. If the attempt times out, that becomes the details of its failure.
     pub last_lines: &'a dyn Fn(&StepId, u32) -> Option<crate::Payload>,
+    /// Why a run of this workflow can't be started with this input, as far as this node knows.
+    pub refuses_child: &'a dyn Fn(&str, Option<&Payload>) -> Option<String>,
     /// True for a unit that a limit or the price of a worker has. A run counts it even if it has too many others.
     pub is_cost: &'a dyn Fn(&str) -> bool,
     /// Judges the start of the run and its tasks.

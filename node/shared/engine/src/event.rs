@@ -254,6 +254,8 @@ pub enum EventKind {
         payload: Option<Payload>,
         /// Who sent the signal.
         principal: Principal,
+        /// See [`crate::SignalState::with_start`].
+        with_start: bool,
     },
     /// A step took a signal.
     SignalConsumed {

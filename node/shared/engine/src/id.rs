@@ -70,6 +70,11 @@ impl StepId {
         self.0.strip_suffix(COMPENSATION).map(Self::from)
     }
 
+    /// True for a compensation, and for a step inside of one.
+    pub fn is_undoing(&self) -> bool {
+        self.0.contains(COMPENSATION)
+    }
+
     /// The path of an item of this container.
     pub fn item(&self, position: u32) -> Self {
         Self(format!("{}[{position}]", self.0).into())

@@ -79,9 +79,16 @@ pub struct JournalEntry {
     pub repairable: bool,
     /// See [`JournalState::tidies_up`].
     pub tidies_up: bool,
+    /// Of a repairable function's wait that its time has ended: the signals that it was for. Only nodes read it.
+    pub missed_signals: Vec<String>,
 }
 
 impl JournalEntry {
+    /// The entry of a wait for these signals, if its time ends it.
+    pub(crate) fn timed_out(&self, signals: &[String]) -> Self {
+        Self { missed_signals: if self.repairable { signals.to_vec() } else { Vec::new() }, ..self.clone() }
+    }
+
     /// What the entry counts for against [`JOURNAL_BYTES_MAX`].
     pub fn bytes(&self) -> u64 {
         const OTHER_FIELDS_BYTES: usize = 100;
@@ -286,6 +293,8 @@ pub struct JournalState {
     pub children: Vec<FunctionChild>,
     /// Set while the step only waits for the end of `children`.
     pub closing: Option<PendingEnd>,
+    /// The last entry if it has [`JournalEntry::missed_signals`], after the sequence of the event with the entry before it.
+    pub timed_out: Option<(u64, JournalEntry)>,
 }
 
 impl crate::StepState {

@@ -423,6 +423,8 @@ pub struct Approval {
     pub time: Timestamp,
     /// SHA-256 of the definition that the person saw. The decision counts only for this definition.
     pub digest: [u8; 32],
+    /// The values that the step asks for. Only its first approval has them. Since format 6.
+    pub values: Option<Payload>,
 }
 
 /// A signal that a run received. The default stands for one that the run has forgotten, which has no entry.
@@ -438,6 +440,8 @@ pub struct SignalState {
     pub received_at: Timestamp,
     /// The step that took the signal.
     pub consumed_by: Option<StepId>,
+    /// True if the sender would have started a run for the signal. Since format 6.
+    pub with_start: bool,
 }
 
 /// A worker's right to execute an attempt.

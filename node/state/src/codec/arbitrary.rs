@@ -15,6 +15,10 @@ use quorus_engine::{
 };
 
 mod journal;
+mod people;
+
+use people::approval;
+pub(crate) use people::signal_state;
 
 fn text() -> impl Strategy<Value = String> {
     "[a-z0-9._\\-é\\x00]{0,8}"
@@ -147,16 +151,6 @@ fn migrated() -> impl Strategy<Value = Migrated> {
     (any::<u64>(), any::<[u8; 32]>(), any::<u32>()).prop_map(|(version, digest, steps_total)| Migrated { version, digest, steps_total })
 }
 
-fn approval() -> impl Strategy<Value = Approval> {
-    (principal(), any::<bool>(), text(), time(), any::<[u8; 32]>()).prop_map(|(principal, approve, reason, time, digest)| Approval {
-        principal,
-        approve,
-        reason,
-        time,
-        digest,
-    })
-}
-
 fn scope() -> impl Strategy<Value = ScopeState> {
     (phase(), any::<u32>(), option::of(failure())).prop_map(|(phase, total, failure)| ScopeState { phase, total, failure })
 }
@@ -176,11 +170,6 @@ fn child() -> impl Strategy<Value = ChildState> {
             again,
         },
     )
-}
-
-pub(crate) fn signal_state() -> impl Strategy<Value = SignalState> {
-    (text(), option::of(payload()), principal(), time(), option::of(step_id()))
-        .prop_map(|(id, payload, principal, received_at, consumed_by)| SignalState { id, payload, principal, received_at, consumed_by })
 }
 
 fn ancestry() -> impl Strategy<Value = Box<Ancestry>> {
@@ -420,8 +409,8 @@ fn scope_events() -> Vec<BoxedStrategy<EventKind>> {
         (step_id(), deadline(), any::<u32>())
             .prop_map(|(step, step_deadline, restores)| EventKind::StepAwaiting { step, step_deadline, restores })
             .boxed(),
-        (text(), text(), option::of(payload()), principal())
-            .prop_map(|(name, id, payload, principal)| EventKind::SignalReceived { name, id, payload, principal })
+        (text(), text(), option::of(payload()), principal(), any::<bool>())
+            .prop_map(|(name, id, payload, principal, with_start)| EventKind::SignalReceived { name, id, payload, principal, with_start })
             .boxed(),
         (text(), any::<u64>(), step_id())
             .prop_map(|(name, seq, step)| EventKind::SignalConsumed { signal: SignalKey { name: name.into(), seq }, step })

@@ -87,7 +87,7 @@ fn parent() -> Parent {
 }
 
 fn approval() -> Approval {
-    Approval { principal: principal(), approve: true, reason: "looks good".into(), time: Timestamp(3_000), digest: [9; 32] }
+    Approval { principal: principal(), approve: true, reason: "looks good".into(), time: Timestamp(3_000), digest: [9; 32], values: None }
 }
 
 fn usage(usd: f64) -> quorus_engine::Usage {
@@ -256,7 +256,13 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         ("step_awaiting_v1", EventKind::StepAwaiting { step: "sign_off".into(), step_deadline: Some(Timestamp(7_000)), restores: 0 }),
         (
             "signal_received_v1",
-            EventKind::SignalReceived { name: "go".into(), id: "s1".into(), payload: Some(payload()), principal: principal() },
+            EventKind::SignalReceived {
+                name: "go".into(),
+                id: "s1".into(),
+                payload: Some(payload()),
+                principal: principal(),
+                with_start: false,
+            },
         ),
         ("signal_consumed_v1", EventKind::SignalConsumed { signal: SignalKey { name: "go".into(), seq: 4 }, step: "wait_go".into() }),
         ("approval_recorded_v1", EventKind::ApprovalRecorded { step: "sign_off".into(), approval: approval() }),
@@ -568,6 +574,7 @@ fn state_keeps_its_bytes() {
     check("state_head_searched_v5", &encode_head(&head, HeadNotes { indexed: true, ..notes }));
 
     let signal = SignalState {
+        with_start: false,
         id: "s1".into(),
         payload: Some(payload()),
         principal: principal(),

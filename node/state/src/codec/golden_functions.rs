@@ -80,3 +80,17 @@ fn newer_functions_keep_their_bytes() {
     check("state_step_of_function_v6", &encode_step(state, StepValues::default()));
     check("state_head_blocked_v6", &encode_head(&RunHead { blocked: 2, keeps_journals: true, ..RunHead::default() }, HeadNotes::default()));
 }
+
+#[test]
+fn signals_with_a_start_and_values_of_approvals_keep_their_bytes() {
+    let (name, id) = ("go".to_owned(), "s1".to_owned());
+    let kinds = [
+        EventKind::SignalReceived { name, id, payload: None, principal: principal(), with_start: true },
+        EventKind::ApprovalRecorded { step: "ok".into(), approval: Approval { values: Some(payload()), ..approval() } },
+    ];
+    check("events_of_people_v6", &kinds.map(|kind| encode_event(&Event { time: Timestamp(5), kind })).concat());
+    check("state_signal_with_start_v6", &encode_signal(&SignalState { with_start: true, ..SignalState::default() }));
+    let entry = quorus_engine::JournalEntry { missed_signals: vec!["go".into()], ..suspension().entry };
+    let journal = Some(Box::new(quorus_engine::JournalState { timed_out: Some((7, entry)), ..Default::default() }));
+    check("state_step_timed_out_v6", &encode_step(StepState { journal, ..StepState::default() }, StepValues::default()));
+}

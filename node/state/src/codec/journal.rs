@@ -34,6 +34,7 @@ pub(super) fn entry_to_proto(entry: &JournalEntry) -> log::JournalEntry {
         signal_id: entry.signal_id.clone(),
         repairable: entry.repairable,
         tidies_up: entry.tidies_up,
+        missed_signals: entry.missed_signals.clone(),
     }
 }
 
@@ -58,6 +59,7 @@ fn entry_from_proto(proto: Option<log::JournalEntry>) -> Result<JournalEntry, Co
         signal_id: proto.signal_id,
         repairable: proto.repairable,
         tidies_up: proto.tidies_up,
+        missed_signals: proto.missed_signals,
     })
 }
 
@@ -131,6 +133,8 @@ pub(super) fn state_to_proto(journal: JournalState) -> log::JournalState {
         input: journal.input.as_ref().map(payload_to_proto),
         children: journal.children.iter().map(child).collect(),
         closing: journal.closing.as_ref().map(end_to_proto),
+        timed_out: journal.timed_out.as_ref().map(|(_, entry)| entry_to_proto(entry)),
+        before_timed_out: journal.timed_out.as_ref().map_or(0, |(before, _)| *before),
     }
 }
 
@@ -156,5 +160,6 @@ pub(super) fn state_from_proto(proto: log::JournalState) -> Result<JournalState,
         input: proto.input.map(payload_from_proto),
         children: proto.children.into_iter().map(child).collect::<Result<_, CodecError>>()?,
         closing: proto.closing.map(end_from_proto).transpose()?,
+        timed_out: proto.timed_out.map(|entry| entry_from_proto(Some(entry))).transpose()?.map(|entry| (proto.before_timed_out, entry)),
     })
 }

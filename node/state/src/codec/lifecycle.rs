@@ -112,6 +112,7 @@ pub(super) fn approval_to_proto(approval: &Approval) -> log::Approval {
         reason: approval.reason.clone(),
         time_ms: approval.time.0,
         digest: Bytes::copy_from_slice(&approval.digest),
+        values: approval.values.as_ref().map(payload_to_proto),
     }
 }
 
@@ -122,6 +123,7 @@ pub(super) fn approval_from_proto(proto: log::Approval) -> Result<Approval, Code
         reason: proto.reason,
         time: Timestamp(proto.time_ms),
         digest: digest_from_proto(&proto.digest)?,
+        values: proto.values.map(payload_from_proto),
     })
 }
 
@@ -169,6 +171,7 @@ pub fn encode_signal(signal: &SignalState) -> Bytes {
         principal: Some(principal_to_proto(&signal.principal)),
         received_at_ms: signal.received_at.0,
         consumed_by: signal.consumed_by.as_ref().map(StepId::to_string).unwrap_or_default(),
+        with_start: signal.with_start,
     }
     .encode_to_vec()
     .into()
@@ -183,6 +186,7 @@ pub fn decode_signal(bytes: Bytes) -> Result<SignalState, CodecError> {
         principal: proto.principal.map(principal_from_proto).unwrap_or_default(),
         received_at: Timestamp(proto.received_at_ms),
         consumed_by: optional_step(&proto.consumed_by),
+        with_start: proto.with_start,
     })
 }
 

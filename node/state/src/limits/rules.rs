@@ -136,7 +136,7 @@ impl LimitRules {
         let mut budgets = known.iter().map(|(limit, _)| limit).filter(|limit| limit.budget.is_some()).peekable();
         let is_exempt = budgets.peek().is_some()
             && match step.role {
-                Role::Compensation { .. } => true,
+                Role::Compensation { .. } | Role::Undoing => true,
                 // `match` selects these steps without naming them. They release machines and call for help.
                 Role::Finally | Role::OnAttention => budgets.all(|limit| matches!(limit.target, LimitTarget::Match(_))),
                 Role::Body | Role::Guard { .. } => false,

@@ -280,3 +280,30 @@ async fn the_release_example_is_approved_into_production_on_a_cluster_that_was_m
     let output: serde_json::Value = serde_json::from_slice(&ended.output.as_ref().unwrap().data).unwrap();
     assert_eq!(output, serde_json::json!({"version": "1.4.0", "deployed": 2}));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_approvers_approve_the_values_of_the_first() {
+    let cluster = Cluster::start_with(1, &[("QUORUS_UNVERIFIED_APPROVALS", "allow")]).await;
+    let client = cluster.client();
+    let schema = "{required: [ticket], properties: {ticket: {type: string}, percent: {type: integer, default: 10}, fast: {type: boolean}}}";
+    let steps = format!("[{{id: sign_off, approval: {{approvers: [managers], required: 2, input_schema: {schema}}}}}]");
+    let spec = format!("{{steps: {steps}, output: '${{steps.sign_off.output.values}}'}}");
+    let revision = apply(&client, &format!("{{api_version: quorus/v1, kind: Workflow, metadata: {{name: asks}}, spec: {spec}}}")).await;
+    start(&client, "asks", "r", revision).await;
+    let before = until_step(&client, "r", "sign_off", StepStatus::Awaiting).await.sequence;
+    let with = |who, values: &'static str| {
+        let values = Some(v1::Payload { data: values.into(), encoding: String::new() });
+        client.approve_step(v1::ApproveStepRequest { values, ..approve(who, "managers") })
+    };
+    for wrong in ["", r#"{"ticket": 7}"#, r#"{"ticket": "7", "precent": 50}"#, "[]"] {
+        refused(&client, "r", with("ada", wrong).await, Code::InvalidArgument, "INVALID_ARGUMENT", before).await;
+    }
+    let arguments = ["runs", "approve", "r", "--as", "ada", "--role", "managers", "-i", "ticket=007", "-i", "fast=true"];
+    scenarios::stdout(quorus(&cluster).args(arguments));
+    let once = get(&client, "r").await;
+    let expected = r#"{"fast":true,"percent":10,"ticket":"007"}"#;
+    assert_eq!(step(&once, "sign_off").approval.as_ref().unwrap().values, expected);
+    refused(&client, "r", with("bob", r#"{"ticket": "8"}"#).await, Code::InvalidArgument, "INVALID_ARGUMENT", once.sequence).await;
+    with("bob", "").await.unwrap();
+    assert_eq!(scenarios::output_of(&end(&client, "r").await).to_string(), expected);
+}

@@ -62,7 +62,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
 fn compensated(joined: &Joined<'_>, sent: &BTreeMap<Generation<'_>, Vec<&ServiceRequest>>, findings: &mut Findings) {
     for ((uid, step, _), requests) in sent.iter().filter(|(_, requests)| requests.iter().any(|request| request.done)) {
         let Some(run) = joined.runs.get(uid).filter(|run| run.record.status == RunStatus::Failed.as_str_name()) else { continue };
-        if path::undoes(step).is_none() && run.planned(step).is_some_and(|planned| planned.compensated) {
+        if !path::is_undoing(step) && run.planned(step).is_some_and(|planned| planned.compensated) {
             let is_undone = run.steps.keys().any(|other| path::undoes(other) == Some(*step));
             findings.expect(is_undone, || about("the run failed, and a request that was carried out is not compensated", requests));
         }

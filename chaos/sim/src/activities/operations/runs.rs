@@ -36,14 +36,21 @@ const WORKFLOWS: [(&str, &str); 8] = [
     ("greeted", "steps: [{id: hello, signal: {name: hello}}, {id: rest, needs: [hello], wait: {for: 8s}}]"),
     ("rehearsed", "steps: [{id: change, task: {type: work}, with: {ms: 50}}]"),
     ("parked", "steps: [{id: begin, set: 1}]"),
-    ("countersigned", "steps: [{id: sign, approval: {approvers: [signer], required: 2}, timeout: 3d}]"),
+    (
+        "countersigned",
+        "steps: [{id: sign, approval: {approvers: [signer], required: 2, input_schema: {properties: {ticket: {default: 0}}}}, timeout: 3d}]",
+    ),
     (
         "withdrawn",
-        "steps: [{id: book, workflow: {name: booked, compensate_child: true}}, \
-         {id: tries, needs: [book], retry: {max_attempts: 2}, group: {steps: [\
-          {id: confirm, task: {type: work}, with: {refuses: true}, retry: {max_attempts: 1}}]}}]",
+        "sequential: true, steps: [{id: book, workflow: {name: booked, compensate_child: true}}, \
+         {id: tries, retry: {max_attempts: 2}, group: {steps: [\
+          {id: confirm, task: {type: work}, with: {refuses: true}, retry: {max_attempts: 1}, errors: [{if: 'true', type: Refused}]}]}}]",
     ),
-    ("booked", "steps: [{id: seat, task: {type: work}, with: {ms: 50}, compensate: {task: {type: work}, with: {ms: 50}}}]"),
+    (
+        "booked",
+        "templates: {free: {sequential: true, steps: [{id: refund, task: {type: work}, with: '${input}'}, {id: release, task: {type: work}, with: '${input}'}]}}, \
+         steps: [{id: seat, task: {type: work}, with: {ms: 50}, compensate: {use: free, with: {ms: '${self.with.ms}'}}}]",
+    ),
 ];
 
 pub(in crate::activities) fn new(_: &Scene, story: &Story) -> Arc<dyn Activity> {
@@ -245,10 +252,14 @@ async fn countersign(caller: &Caller, id: String) -> anyhow::Result<()> {
         let (step, subject) = ("sign".to_owned(), subject.to_owned());
         let call = Call::Approve { run_id: id.clone(), step: step.clone(), subject: subject.clone(), approve: true };
         let principal = Some(v1::Principal { subject: subject.clone(), roles: vec!["signer".to_owned()], ..Default::default() });
-        let request = v1::ApproveStepRequest { run_id: id.clone(), step, principal, request_id: subject.clone(), ..Default::default() };
+        let values = (subject == "ann").then(|| crate::activities::caller::payload(&json!({"ticket": 7})));
+        let request =
+            v1::ApproveStepRequest { run_id: id.clone(), step, principal, values, request_id: subject.clone(), ..Default::default() };
         caller.pause(2_000).await;
         let run = done(caller.ask_until_known(call, || caller.client.approve_step(request.clone())).await, "approval", &id)?;
         expect(&caller.story, run.status() == status, format_args!("after the approval of {subject}, {id} is {:?}", run.status()));
+        let values = run.steps.iter().find_map(|step| step.approval.as_ref()).map_or("", |approval| &approval.values);
+        expect(&caller.story, values == r#"{"ticket":7}"#, format_args!("after the approval of {subject}, {id} has the values {values}"));
     }
     Ok(())
 }

@@ -9,9 +9,9 @@ use quorus_sdk::{TaskContext, TaskError, WorkerBuilder};
 use quorus_workload::tasks::LedgerWriter;
 use serde_json::{Value, json};
 
-use super::{Witness, interrupted, several, worker_kills};
+use super::{Witness, endings, interrupted, several, worker_kills};
 use crate::{
-    activities::{Activity, Caller, Driver, data::retention, shape, step, workflow},
+    activities::{Activity, Caller, Driver, data::retention, repairs, shape, step, workflow},
     plan::FaultKind,
     scene::Scene,
     story::{self, Story},
@@ -95,7 +95,12 @@ impl Activity for Functions {
             workflow(name, &format!("{}steps: [{{id: main, {task}, {rest}}}]", self.retention))
         });
         let child = format!("{}steps: [{{id: rest, wait: {{for: 300ms}}}}], output: '${{input.n * 2}}'", self.retention);
-        [workflow(CHILD, &child)].into_iter().chain(functions).chain(several::definitions(&self.retention)).collect()
+        [workflow(CHILD, &child)]
+            .into_iter()
+            .chain(functions)
+            .chain(several::definitions(&self.retention))
+            .chain(endings::definitions())
+            .collect()
     }
 
     fn shapes(&self) -> Vec<Shape> {
@@ -107,6 +112,7 @@ impl Activity for Functions {
             .into_iter()
             .chain(functions)
             .chain(several::shapes())
+            .chain(endings::shapes())
             .collect()
     }
 
@@ -118,32 +124,16 @@ impl Activity for Functions {
         let other = self.clone();
         worker
             .register(several::WORKFLOW, several::function)
+            .register(endings::WORKFLOW, endings::function)
             .register("function", move |context: TaskContext| self.clone().function(context))
             .register("function.undo", move |context: TaskContext| other.clone().undo(context))
     }
 
     fn drive(&self, caller: Caller) -> Driver<'_> {
         Box::pin(async move {
-            let mut dice = caller.dice();
-            for number in dice.index(WORKFLOWS.len()).. {
-                let (name, _, fails) = WORKFLOWS[number % WORKFLOWS.len()];
-                let run_id = format!("{name}-{number}");
-                caller.start(name, &run_id, json!({"is_failing": fails, "doubled": 2 * number})).await;
-                // The signal comes before or after the function waits for it.
-                if dice.percent(60) {
-                    several::start(&caller, number).await;
-                }
-                caller.pause(4_000).await;
-                caller.signal(&run_id, "go", &format!("signal-{run_id}"), Some(json!(number))).await;
-                caller.pause(5_000).await;
-                if dice.percent(20) {
-                    caller.cancel(&run_id).await;
-                }
-                if caller.left() < 3 * STEP_TIME {
-                    break;
-                }
-            }
-            Ok(())
+            let first = caller.dice().index(2);
+            let endings = repairs::spread(&caller, 30, |number| endings::play(&caller, first + number));
+            futures::try_join!(play(&caller), endings).map(drop)
         })
     }
 
@@ -153,4 +143,27 @@ impl Activity for Functions {
         world.story.count("functions.undone", evidence.journals.iter().filter(|noted| matches!(noted.note, Note::Undid(_))).count());
         Ok(())
     }
+}
+
+async fn play(caller: &Caller) -> anyhow::Result<()> {
+    let mut dice = caller.dice();
+    for number in dice.index(WORKFLOWS.len()).. {
+        let (name, _, fails) = WORKFLOWS[number % WORKFLOWS.len()];
+        let run_id = format!("{name}-{number}");
+        caller.start(name, &run_id, json!({"is_failing": fails, "doubled": 2 * number})).await;
+        // The signal comes before or after the function waits for it.
+        if dice.percent(60) {
+            several::start(caller, number).await;
+        }
+        caller.pause(4_000).await;
+        caller.signal(&run_id, "go", &format!("signal-{run_id}"), Some(json!(number))).await;
+        caller.pause(5_000).await;
+        if dice.percent(20) {
+            caller.cancel(&run_id).await;
+        }
+        if caller.left() < 3 * STEP_TIME {
+            break;
+        }
+    }
+    Ok(())
 }

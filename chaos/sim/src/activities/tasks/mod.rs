@@ -1,6 +1,7 @@
 //! The activities whose tasks are special: they record their progress, last long, are slow to stop, or must not be repeated.
 
 pub(super) mod doubts;
+mod endings;
 pub(super) mod functions;
 pub(super) mod long;
 pub(super) mod misbehaving;

@@ -1,6 +1,6 @@
 //! What the explanation of a run says about its durable functions.
 
-use quorus_engine::{EventKind, RunStatus, StepState, Suspension};
+use quorus_engine::{RunStatus, StepState, Suspension};
 use quorus_node_request::wire::errors;
 use quorus_node_service::{ServiceContext, possible_repairs, stopped_functions};
 use quorus_node_state::store::LoadedRun;
@@ -10,8 +10,6 @@ use tonic::Status;
 
 /// How many child runs a reason names.
 const NAMED_MAX: usize = 3;
-const AFTER_FAILURE: &str =
-    "gets the recorded failure again, so it needs code that handles that. A plain retry repeats all recorded calls, with new keys";
 
 /// What a retry would do with the journals of a run, if it has any to go on from.
 pub(super) fn retries(context: &ServiceContext, shard: GroupId, run: &LoadedRun) -> Result<Vec<Reason>, Status> {
@@ -27,17 +25,16 @@ pub(super) fn retries(context: &ServiceContext, shard: GroupId, run: &LoadedRun)
     }
     let command = format!("quorus runs retry {} --keep-journal{}", shell_word(&run.info.run_id), namespace_option(&run.info.namespace));
     let effect = "goes on from there, with the same idempotency keys. A plain retry repeats all recorded calls, with new keys";
-    let effect = if ends_with_failure(context, shard, run)? { AFTER_FAILURE } else { effect };
     let recorded = if entries == 1 { "1 entry".to_owned() } else { format!("{entries} entries") };
     Ok(vec![Reason::other(format!("the journal has {recorded}")).advising(';', command, effect)])
 }
 
-/// True if the last entry of a stopped function is a failure.
-fn ends_with_failure(context: &ServiceContext, shard: GroupId, run: &LoadedRun) -> Result<bool, Status> {
-    let Some((step, _)) = stopped_functions(run).next() else { return Ok(false) };
-    let last = run.steps.get(step).and_then(|state| state.journal.as_ref()).map_or(0, |journal| journal.last);
-    let events = context.store(shard).journal(run.info.uid, step, last, 1, usize::MAX).map_err(|error| errors::internal(&error))?;
-    Ok(events.iter().any(|(_, event)| matches!(&event.kind, EventKind::StepJournaled { entry, .. } if entry.failure.is_some())))
+/// The functions that have failed while they tidied up.
+pub(super) fn untidy(run: &LoadedRun) -> impl Iterator<Item = Reason> {
+    run.steps.iter().filter(|(_, state)| state.status.is_final()).filter_map(|(id, state)| {
+        let failure = state.failure.as_ref().filter(|_| state.journal.as_ref().is_some_and(|journal| journal.is_tidying))?;
+        Some(Reason::other(format!("step {id} has not finished tidying up: {}: {}", failure.kind, failure.message)))
+    })
 }
 
 /// What a blocked function waits for.

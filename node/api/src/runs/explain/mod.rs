@@ -383,7 +383,9 @@ fn awaited(step: &PlannedStep, state: &StepState) -> String {
                 0 => plural(missing, "approval"),
                 _ => format!("{missing} more of {} approvals", approval.required),
             };
-            format!("{approvals} by {}", approval.approvers.join(" or "))
+            let asked = approval.values.as_ref().filter(|_| given == 0).and_then(|values| values.schema["properties"].as_object());
+            let names = asked.map(|asked| format!(", with the values {}", asked.keys().cloned().collect::<Vec<_>>().join(", ")));
+            format!("{approvals} by {}{}", approval.approvers.join(" or "), names.unwrap_or_default())
         }
         _ => "something outside".to_owned(),
     }

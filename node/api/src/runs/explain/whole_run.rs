@@ -67,6 +67,7 @@ pub(super) fn reasons(
         let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
         reasons.extend(latest.and_then(|latest| newer_version(summary, latest.version)));
     }
+    reasons.extend(functions::untidy(run));
     reasons.extend(functions::retries(context, shard, run)?);
     reasons.extend(violations::lines(context, &context.store(shard), run)?);
     Ok(reasons)

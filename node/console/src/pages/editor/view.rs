@@ -76,7 +76,7 @@ fn findings(checked: &Checked) -> Markup {
     let (all, mistakes) = (checked.diagnostics.len(), checked.mistakes());
     // The graph shows a compensation inside of its step.
     let planned = || checked.plans.iter().flat_map(|(_, steps)| steps);
-    let compensations = planned().filter(|step| step.role == RoleName::Compensation).count();
+    let compensations = planned().filter(|step| step.role == RoleName::Compensation && !step.of.is_empty()).count();
     let others = checked.definitions.len() - checked.plans.len();
     let mut parts = Vec::new();
     if mistakes == 0 {

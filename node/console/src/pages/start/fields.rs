@@ -18,15 +18,17 @@ pub(super) const RUN_ID: &str = "run_id";
 pub(super) const LABELS: &str = "labels";
 
 /// Mistakes by the name of the field. The name is empty for a mistake that belongs to no field.
-pub(super) type Mistakes = BTreeMap<String, String>;
+pub(in crate::pages) type Mistakes = BTreeMap<String, String>;
 
 /// A field of the form that starts a run.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Field {
+pub(in crate::pages) struct Field {
     name: String,
     title: String,
     about: String,
     required: bool,
+    /// True if the browser sends the form although a required field is empty.
+    may_be_sent_empty: bool,
     default: Option<Value>,
     kind: Kind,
 }
@@ -49,7 +51,7 @@ enum Kind {
 }
 
 /// The fields for an input with this schema.
-pub(super) fn of(schema: Option<&Value>) -> Vec<Field> {
+pub(in crate::pages) fn of(schema: Option<&Value>) -> Vec<Field> {
     let Some(schema) = schema else {
         let about = "JSON. The workflow has no schema for its input.".to_owned();
         return vec![Field { name: INPUT.to_owned(), title: "Input".to_owned(), about, kind: Kind::Json, ..Field::default() }];
@@ -112,7 +114,7 @@ pub(super) fn run_id() -> Field {
 }
 
 /// Builds the input from the fields that can be read, and returns the mistakes of the others. `None` if all fields are empty.
-pub(super) fn read_all(fields: &[Field], given: &Params) -> (Option<Value>, Mistakes) {
+pub(in crate::pages) fn read_all(fields: &[Field], given: &Params) -> (Option<Value>, Mistakes) {
     let (mut input, mut mistakes) = (Map::new(), Mistakes::new());
     let mut whole = None;
     for field in fields {
@@ -128,7 +130,7 @@ pub(super) fn read_all(fields: &[Field], given: &Params) -> (Option<Value>, Mist
 }
 
 /// Assigns mistakes to fields. `found` has the mistakes with their paths in the request, such as `input.regions[1]`.
-pub(super) fn beside(fields: &[Field], found: impl IntoIterator<Item = (String, String)>) -> Mistakes {
+pub(in crate::pages) fn beside(fields: &[Field], found: impl IntoIterator<Item = (String, String)>) -> Mistakes {
     let mut mistakes = Mistakes::new();
     for (place, what) in found {
         let field = fields.iter().filter(|field| field.has(&place)).max_by_key(|field| field.name.len());
@@ -142,7 +144,7 @@ pub(super) fn beside(fields: &[Field], found: impl IntoIterator<Item = (String, 
 
 /// The input that the fields show, for the command line. Secrets and missing values are `"..."`. `forms.js` has the
 /// same rules.
-pub(super) fn sample(fields: &[Field], given: &Params, sent: bool) -> Option<Value> {
+pub(in crate::pages) fn sample(fields: &[Field], given: &Params, sent: bool) -> Option<Value> {
     let value = |field: &Field| match field.read(&field.shown(given, sent)) {
         Ok(value) if field.kind != Kind::Secret || value.is_none() => value,
         _ => Some("...".into()),
@@ -161,9 +163,15 @@ impl Field {
             title: text("title").unwrap_or_else(|| title.to_owned()),
             about: text("description").unwrap_or_default(),
             required,
+            may_be_sent_empty: false,
             default: schema.get("default").cloned(),
             kind: Kind::of(schema),
         }
+    }
+
+    /// For a form with a button that needs no values.
+    pub(in crate::pages) fn checked_by_server(self) -> Self {
+        Self { may_be_sent_empty: true, ..self }
     }
 
     /// The property of the input that this field is for. `None` if the field is for the whole input.
@@ -220,7 +228,7 @@ impl Field {
 
     /// Shows the field. `given` has the values of all fields. `sent` is true if they come from a sent form: then an
     /// empty field is not filled with its default. `number` is the position of the field on the page.
-    pub(super) fn show(&self, number: usize, given: &Params, sent: bool, mistakes: &Mistakes) -> Markup {
+    pub(in crate::pages) fn show(&self, number: usize, given: &Params, sent: bool, mistakes: &Mistakes) -> Markup {
         let (text, kind) = (self.shown(given, sent), self.kind.name());
         let (id, mistake) = (format!("field-{number}"), mistakes.get(&self.name));
         let (about, wrong) = (format!("{id}-about"), format!("{id}-wrong"));
@@ -235,7 +243,7 @@ impl Field {
                     Kind::Text | Kind::Secret | Kind::Number => {
                         input id=(id) name=(self.name) type=(if self.kind == Kind::Secret { "password" } else { "text" })
                             value=(text) data-type=(kind)
-                            inputmode=[(self.kind == Kind::Number).then_some("decimal")] required[self.required]
+                            inputmode=[(self.kind == Kind::Number).then_some("decimal")] required[self.required && !self.may_be_sent_empty]
                             aria-describedby=[&described] aria-invalid=[invalid] autocomplete="off" spellcheck="false";
                     }
                     Kind::Check => {
@@ -243,13 +251,13 @@ impl Field {
                             aria-describedby=[&described] aria-invalid=[invalid];
                     }
                     Kind::Choice(values) => {
-                        select id=(id) name=(self.name) required[self.required] aria-describedby=[&described] aria-invalid=[invalid] {
+                        select id=(id) name=(self.name) required[self.required && !self.may_be_sent_empty] aria-describedby=[&described] aria-invalid=[invalid] {
                             @if !self.required || text.is_empty() { option value="" { "–" } }
                             @for value in values { option value=(plain(value)) selected[plain(value) == text] data-json=(value) { (plain(value)) } }
                         }
                     }
                     Kind::Lines | Kind::Json => {
-                        textarea id=(id) name=(self.name) rows=(text.lines().count().clamp(if self.kind == Kind::Json { 4 } else { 2 }, 20)) data-type=(kind) required[self.required] aria-describedby=[&described]
+                        textarea id=(id) name=(self.name) rows=(text.lines().count().clamp(if self.kind == Kind::Json { 4 } else { 2 }, 20)) data-type=(kind) required[self.required && !self.may_be_sent_empty] aria-describedby=[&described]
                             aria-invalid=[invalid] spellcheck="false" { (text) }
                     }
                 }

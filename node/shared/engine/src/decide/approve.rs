@@ -13,7 +13,7 @@ use crate::{
 pub(super) fn approve(
     decider: &mut Decider<'_, '_, '_>,
     step: &StepId,
-    approve: bool,
+    (approve, values): (bool, Option<&Payload>),
     principal: &Principal,
     reason: &str,
 ) -> Result<(), Rejection> {
@@ -28,11 +28,47 @@ pub(super) fn approve(
     if counted(state, digest).any(|given| given.principal.may_be(principal)) {
         return Err(Rejection::AlreadyApproved { step: step.clone(), subject: principal.subject.clone() });
     }
-    let word = Approval { principal: principal.clone(), approve, reason: reason.to_owned(), time: decider.context.now, digest };
+    let first = counted(state, digest).find(|given| given.values.is_some());
+    let values = to_record(approval, approve, values, first).map_err(|why| Rejection::InvalidValues { step: step.clone(), why })?;
+    let word = Approval { principal: principal.clone(), approve, reason: reason.to_owned(), time: decider.context.now, digest, values };
     decider.push(EventKind::ApprovalRecorded { step: step.clone(), approval: word });
     decider.weigh(&instance, approval);
     decider.settle();
     Ok(())
+}
+
+/// Maximum size of the values of an approval. Lists of approvals show them.
+const VALUES_BYTES_MAX: usize = 16 * 1024;
+
+/// The values that a decision records. All approvers approve the same ones, which `first` has given.
+fn to_record(
+    approval: &PlannedApproval,
+    approve: bool,
+    given: Option<&Payload>,
+    first: Option<&Approval>,
+) -> Result<Option<Payload>, String> {
+    let given = given.filter(|given| !given.data.is_empty());
+    let asked = match (&approval.values, given) {
+        (None, Some(_)) => return Err("the step asks for none".to_owned()),
+        (_, Some(_)) if !approve => return Err("a rejection has none".to_owned()),
+        (Some(asked), given) if approve && (given.is_some() || first.is_none()) => asked,
+        _ => return Ok(None),
+    };
+    if given.is_some_and(|given| given.data.len() > VALUES_BYTES_MAX) {
+        return Err(format!("they have more than {} KiB", VALUES_BYTES_MAX >> 10));
+    }
+    let parsed =
+        given.map_or(Ok(json!({})), |given| serde_json::from_slice(&given.data)).map_err(|error| format!("they are no JSON: {error}"));
+    let values = (asked.check.0)(parsed?)?;
+    match first {
+        None => Ok(Some(Payload::json(&values))),
+        Some(first) if values_of(first).as_ref() == Some(&values) => Ok(None),
+        Some(first) => Err(format!("{} has approved others; approve those without giving any, or reject", first.principal.subject)),
+    }
+}
+
+fn values_of(approval: &Approval) -> Option<serde_json::Value> {
+    serde_json::from_slice(&approval.values.as_ref()?.data).ok()
 }
 
 /// The approvals that count: those that were given for the current definition of the run.
@@ -84,8 +120,11 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         if given.len() >= approval.required as usize {
             let who: Vec<&str> = given.iter().map(|given| given.principal.subject.as_str()).collect();
-            let output = Payload::json(&json!({"approved_by": who}));
-            self.succeed(instance, Some(output));
+            let mut output = json!({"approved_by": who});
+            if let Some(values) = given.iter().find_map(|given| values_of(given)) {
+                output["values"] = values;
+            }
+            self.succeed(instance, Some(Payload::json(&output)));
         }
     }
 }

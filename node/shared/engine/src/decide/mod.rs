@@ -129,8 +129,12 @@ impl<'d> Decider<'_, 'd, '_> {
             Command::Advance => advance::advance(self),
             Command::Cancel { principal, reason, compensate } => cancel::cancel(self, principal, reason, *compensate),
             Command::Terminate { principal, reason } => terminate::terminate(self, principal, reason),
-            Command::Signal { name, id, payload, principal } => signal::signal(self, name, id, payload.as_ref(), principal),
-            Command::Approve { step, approve, principal, reason } => approve::approve(self, step, *approve, principal, reason),
+            Command::Signal { name, id, payload, principal, with_start } => {
+                signal::signal(self, name, id, payload.as_ref(), principal, *with_start)
+            }
+            Command::Approve { step, approve, values, principal, reason } => {
+                approve::approve(self, step, (*approve, values.as_ref()), principal, reason)
+            }
             Command::Pause { principal, reason } => pause::pause(self, principal, reason),
             Command::Resume { principal, reason, raise_budget } => pause::resume(self, Justification { principal, reason }, *raise_budget),
             Command::Retry { principal, reason, raise_budget, keep_journal } => {

@@ -35,7 +35,7 @@ pub(super) fn resume(decider: &mut Decider<'_, '_, '_>, why: Justification<'_>, 
         decider.queue_anew();
     }
     if is_blocked {
-        decider.try_blocked();
+        decider.try_blocked(|_| true);
     }
     decider.catch_up()?;
     decider.settle();

@@ -15,6 +15,7 @@ pub(super) fn signal(
     id: &str,
     payload: Option<&Payload>,
     principal: &Principal,
+    with_start: bool,
 ) -> Result<(), Rejection> {
     if decider.draft.index.signal_ids.contains(&id.to_owned()) {
         return Ok(());
@@ -31,7 +32,8 @@ pub(super) fn signal(
         return Err(Rejection::TooManySignals);
     }
     let (name_of, id, payload) = (name.to_owned(), id.to_owned(), payload.cloned());
-    decider.push(EventKind::SignalReceived { name: name_of, id, payload, principal: principal.clone() });
+    let with_start = with_start && decider.context.format >= 6;
+    decider.push(EventKind::SignalReceived { name: name_of, id, payload, principal: principal.clone(), with_start });
     let key = SignalKey { name: name.into(), seq: decider.draft.head().seq };
     decider.offer(&key);
     decider.settle();

@@ -47,6 +47,9 @@ impl<'d> Decider<'_, 'd, '_> {
                 if state.cancel_deadline.is_none() {
                     self.ask_to_stop(instance, reason, None);
                 }
+                if self.only_reads_in_vain(instance) {
+                    self.end_attempt(instance, crate::Outcome::Cancelled { nothing_done: true });
+                }
             }
             StepStatus::Running if state.child.is_some() => self.stop_child(instance, reason),
             StepStatus::Running => {

@@ -141,7 +141,7 @@ pub struct SignalDefinition {
 }
 
 /// A step that waits for people to approve.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ApprovalDefinition {
     /// Roles that may approve. A person needs one of them.
     pub approvers: Vec<String>,
@@ -149,6 +149,19 @@ pub struct ApprovalDefinition {
     pub required: u32,
     /// Whether the person who started the run is excluded.
     pub exclude_starter: bool,
+    /// Set if the step asks for values.
+    pub values: Option<Arc<AskedValues>>,
+}
+
+/// The values that an approval asks for.
+#[derive(Debug, PartialEq)]
+pub struct AskedValues {
+    /// Their JSON Schema.
+    pub schema: Value,
+    /// The JSON Schema of the step's output.
+    pub output_schema: Value,
+    /// Fills in the defaults, or says what does not fit.
+    pub check: ParameterCheck,
 }
 
 /// A step that watches metrics.

@@ -184,6 +184,19 @@ pub struct StepDefinition {
     pub limits: Vec<String>,
     /// JSON Schema of the step's output.
     pub output_schema: Option<Value>,
+    /// Rules for the failures of its attempts.
+    pub errors: Vec<ErrorRuleDefinition>,
+}
+
+/// A rule that names the failures which match it, and says whether they are retried.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ErrorRuleDefinition {
+    /// CEL source of `if`.
+    pub condition: String,
+    /// The new type. Empty to keep the type.
+    pub failure_type: String,
+    /// `None` to keep what the failure says.
+    pub retryable: Option<bool>,
 }
 
 /// A dependency: a step that must end first.
@@ -253,7 +266,7 @@ pub struct CompensationDefinition {
     pub condition: Option<String>,
     /// Template of the input for the worker.
     pub with: Option<Value>,
-    /// `Task`, `Http`, `Gate` or `Emit`. `None` if the message had no kind.
+    /// `Task`, `Http`, `Gate`, `Emit`, or the `Group` of a template. `None` if the message had no kind.
     pub kind: Option<Kind>,
     /// Retry policy of the compensation. That of the step does not apply.
     pub retry: Option<RetryDefinition>,
@@ -269,6 +282,8 @@ pub struct CompensationDefinition {
     pub labels: BTreeMap<String, String>,
     /// Names of the limits that each attempt needs a permit from.
     pub limits: Vec<String>,
+    /// Rules for the failures of its attempts.
+    pub errors: Vec<ErrorRuleDefinition>,
 }
 
 /// A retry policy as written. Zero and empty values mean the default.

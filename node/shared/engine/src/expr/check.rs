@@ -32,6 +32,8 @@ pub(crate) trait Steps {
     fn note_member(&self, _step: usize, _member: &str) {}
     /// Notes that an expression reads this member of `run`.
     fn note_run_member(&self, _member: &str) {}
+    /// Notes that an expression reads the details of a step's failure.
+    fn note_details(&self) {}
     /// Counts the source of an expression. False if no more can be compiled, which the implementation reports.
     fn has_room_for(&self, _source: &str) -> bool {
         true
@@ -228,7 +230,14 @@ impl Checker<'_> {
                 .ok(),
             None => self.path(spelled).map(|path| (path, None)),
         };
-        let Some((path, constant)) = found else { return Expr::Literal(LiteralValue::Null) };
+        let Some((mut path, constant)) = found else { return Expr::Literal(LiteralValue::Null) };
+        if let (Root::Error(step), Some(Segment::Key(key))) =
+            (path.root, path.segments.first().or(part.as_ref().and_then(|part| part.0.first())))
+            && key == "details"
+        {
+            path.root = Root::DetailedError(step);
+            self.steps.note_details();
+        }
         self.check_schema(id, &path, presence);
         if let (Root::Output(step), Some(Segment::Key(member))) = (path.root, path.segments.first()) {
             self.steps.note_member(step, member);

@@ -166,6 +166,7 @@ impl GateCondition {
                 Root::Named(_) | Root::Constant => continue,
                 Root::Input | Root::Parameters(_) | Root::Output(_) | Root::Status(_) | Root::Error(_) => {}
                 Root::Item(_) | Root::Index(_) | Root::Carried(_) | Root::CarriedOut(_) => {}
+                Root::DetailedError(_) => return Err("error.details"),
                 Root::Now => return Err("now"),
                 Root::Run | Root::RunStatus | Root::RunError => return Err("run"),
                 Root::This => return Err("self"),

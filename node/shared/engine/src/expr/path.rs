@@ -25,6 +25,8 @@ pub(crate) enum Root {
     Status(usize),
     /// The failure of a step as `{type, message}`. Null unless the step failed.
     Error(usize),
+    /// The same with `details`. Only a path that names them reads it, so a failure that is passed on as a whole has none.
+    DetailedError(usize),
     /// The unchanging data of the run, such as its id and labels.
     Run,
     /// The status with which the run is about to end, as a text. Only in `finally` and

@@ -15,6 +15,7 @@ const IN_A_WORKFLOW: &str = "only in a workflow, and not in the `value` of a gat
 const ROOTS: &[(&str, &str)] = &[
     ("carried", "only inside of a `repeat` that has `next`"),
     ("constants", "only in a workflow, and neither in a template nor in the `value` of a gate's `http` query"),
+    ("error", "only in the `if` of a rule of `errors`; elsewhere, read `steps.<id>.error` or `run.error`"),
     ("index", "only inside of `for_each` and `repeat`"),
     ("input", IN_A_WORKFLOW),
     ("item", "only inside of `for_each`"),

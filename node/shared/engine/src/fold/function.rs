@@ -23,6 +23,7 @@ pub(super) fn journaled(state: &mut StepState, seq: u64, attempt: u32, entry: &J
     let journal = state.journal.get_or_insert_default();
     journal.length += 1;
     journal.bytes += entry.bytes();
+    journal.timed_out = (!entry.missed_signals.is_empty()).then(|| (journal.last, entry.clone()));
     (journal.last, journal.attempt) = (seq, attempt);
     journal.repairable |= entry.repairable;
     journal.tidies_up |= entry.tidies_up;
@@ -60,7 +61,7 @@ pub(super) fn attempt_ended(state: &mut StepState, outcome: &Outcome) {
         Outcome::Blocked(_) => state.journal.get_or_insert_default().blocked += 1,
         Outcome::Continued(next) => {
             let journal = state.journal.get_or_insert_default();
-            (journal.length, journal.bytes, journal.last, journal.blocked) = (0, 0, 0, 0);
+            (journal.length, journal.bytes, journal.last, journal.blocked, journal.timed_out) = (0, 0, 0, 0, None);
             journal.waits = journal.waits.saturating_add(1);
             journal.round += 1;
             journal.input.clone_from(&next.input);
@@ -72,6 +73,11 @@ pub(super) fn attempt_ended(state: &mut StepState, outcome: &Outcome) {
             let journal = state.journal.get_or_insert_default();
             journal.repairable |= wait.entry.repairable;
             journal.tidies_up |= wait.entry.tidies_up;
+            // The last wait is open again, so its entry leaves the journal.
+            let is_reopened = !wait.signals.is_empty() && wait.journal_length.checked_add(1) == Some(journal.length);
+            if let Some((before, _)) = journal.timed_out.take_if(|_| is_reopened) {
+                (journal.length, journal.last, journal.polled) = (wait.journal_length, before, 0);
+            }
             journal.blocked = 0;
         }
         Outcome::Succeeded(_) | Outcome::Failed(_) => state.journal.iter_mut().for_each(|journal| journal.blocked = 0),

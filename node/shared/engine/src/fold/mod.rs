@@ -140,7 +140,7 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
                 (state.step_deadline, state.schedule_deadline) = (None, None);
             }
         }
-        EventKind::SignalReceived { name, id, payload, principal } => {
+        EventKind::SignalReceived { name, id, payload, principal, with_start } => {
             head.signals_unread += 1;
             let key = SignalKey { name: name.as_str().into(), seq: head.seq };
             *state.signal(&key)? = SignalState {
@@ -149,6 +149,7 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
                 principal: principal.clone(),
                 received_at: event.time,
                 consumed_by: None,
+                with_start: *with_start,
             };
         }
         EventKind::SignalConsumed { signal, step } => {

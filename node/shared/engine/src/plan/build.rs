@@ -47,7 +47,7 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
         return Err(vec![Problem::error("spec.steps", "too-large", message).with_hint(hint)]);
     }
     let allowed_cuts = compiler.allowed_cuts();
-    let since_format_4 = compiler.since_format_4();
+    let (since_format_4, since_format_6) = (compiler.since_format_4(), compiler.since_format_6());
     let Compiler { mut problems, reads, extension, since_format_5, .. } = compiler;
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
@@ -69,7 +69,12 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
         // Without errors, every step has a kind.
         let Some(kind) = compiled.kind else { continue };
         let step = assemble(index, vertex, compiled.condition, kind, Edges { needs, dependents, level });
-        steps.push(PlannedStep { description: descriptions.take(vertex), computed_timeout: compiled.timeout, ..step });
+        steps.push(PlannedStep {
+            description: descriptions.take(vertex),
+            computed_timeout: compiled.timeout,
+            errors: compiled.errors,
+            ..step
+        });
     }
     problems.extend(recursion::own_successors(&definition.name, &steps));
     problems.extend(steps.iter().filter_map(super::check_fields::useless_times_usual));
@@ -96,6 +101,7 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
         extension,
         since_format_4,
         since_format_5,
+        since_format_6,
         output,
         search,
         allowed_cuts,
@@ -107,6 +113,7 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
 struct Compiled {
     condition: Option<Expression>,
     timeout: Option<Expression>,
+    errors: Vec<super::kinds::ErrorRule>,
     kind: Option<PlannedKind>,
 }
 
@@ -128,7 +135,12 @@ impl Compiler<'_> {
                     schedule_timeout: step.schedule_timeout,
                     heartbeat_timeout: step.heartbeat_timeout,
                 };
-                Compiled { condition, timeout, kind: step.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)) }
+                Compiled {
+                    condition,
+                    timeout,
+                    errors: self.error_rules(&at, &step.errors),
+                    kind: step.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)),
+                }
             }
             Source::Compensation(undo, _) => {
                 if let Role::Compensation { of } = vertex.role {
@@ -144,7 +156,12 @@ impl Compiler<'_> {
                     schedule_timeout: undo.schedule_timeout,
                     heartbeat_timeout: undo.heartbeat_timeout,
                 };
-                Compiled { condition, timeout: None, kind: undo.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)) }
+                Compiled {
+                    condition,
+                    timeout: None,
+                    errors: self.error_rules(&at, &undo.errors),
+                    kind: undo.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)),
+                }
             }
             Source::Guard(guard) => {
                 if let Role::Guard { of } = vertex.role {
@@ -153,7 +170,7 @@ impl Compiler<'_> {
                 let Some(gate) = &guard.gate else {
                     let message = "the guard has no gate";
                     self.error(at.path, "missing-gate", message, "give it `gate: {prometheus: ..., condition: ...}`");
-                    return Compiled { condition: None, timeout: None, kind: None };
+                    return Compiled { condition: None, timeout: None, errors: Vec::new(), kind: None };
                 };
                 if !gate.selectors.is_empty() {
                     let message = "a guard takes no `selectors`: without such a node, the steps would go on unguarded";
@@ -164,6 +181,7 @@ impl Compiler<'_> {
                 Compiled {
                     condition: None,
                     timeout: None,
+                    errors: Vec::new(),
                     kind: Some(PlannedKind::Task(Box::new(self.builtin(&at, BuiltIn::Gate, with, &gate.selectors, &around)))),
                 }
             }
@@ -228,7 +246,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, mu
     // A task has its own retry policy.
     let retry: Option<RetryPolicy> = match kind {
         PlannedKind::Task(_) => None,
-        _ => step.and_then(|step| step.retry.as_ref()).map(flatten::retry),
+        _ => step.and_then(|step| step.retry.as_ref()).or(undo.and_then(|undo| undo.retry.as_ref())).map(flatten::retry),
     };
     PlannedStep {
         id: StepId::from(vertex.id.as_str()),
@@ -252,6 +270,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, mu
         limits: step.map(|step| &step.limits).or(undo.map(|undo| &undo.limits)).cloned().unwrap_or_default(),
         labels: labels.clone(),
         condition,
+        errors: Vec::new(),
         computed_timeout: None,
         description: None,
     }

@@ -3,7 +3,7 @@
 
 use super::check_names::word;
 use super::flatten::{Flat, Source, Vertex};
-use super::matrix::{FIELDS, kind_name};
+use super::matrix::{EXECUTED, FIELDS, kind_name};
 use super::types::Role;
 use super::{Problem, did_you_mean};
 use crate::expect::TIMES_USUAL_MAX;
@@ -45,14 +45,21 @@ pub(super) fn check(definition: &Definition, flat: &Flat<'_>, problems: &mut Vec
                 let path = &vertex.path;
                 if undo.kind.is_none() {
                     let message = "the compensation has no kind";
-                    let hint = "give it exactly one of task, http, gate and emit";
+                    let hint = "give it exactly one of task, http, gate, emit and use";
                     problems.push(Problem::error(path, "missing-kind", message).with_hint(hint));
                 }
-                if undo.with.is_some() && !matches!(undo.kind, Some(Kind::Task(_)) | None) {
-                    not_allowed(path, "with", undo.kind.as_ref().map_or("", kind_name), &["task"], problems);
-                }
-                if undo.heartbeat_timeout.is_some() && !matches!(undo.kind, Some(Kind::Task(_)) | None) {
-                    not_allowed(path, "heartbeat_timeout", undo.kind.as_ref().map_or("", kind_name), &["task"], problems);
+                let present = [
+                    ("with", undo.with.is_some(), &["task", "use"][..]),
+                    ("errors", !undo.errors.is_empty(), &["task", "http", "emit"]),
+                    ("attempt_timeout", undo.attempt_timeout.is_some(), EXECUTED),
+                    ("schedule_timeout", undo.schedule_timeout.is_some(), EXECUTED),
+                    ("heartbeat_timeout", undo.heartbeat_timeout.is_some(), &["task"]),
+                    ("limits", !undo.limits.is_empty(), EXECUTED),
+                ];
+                for (field, _, kinds) in present.into_iter().filter(|(_, is_present, _)| *is_present) {
+                    if let Some(kind) = undo.kind.as_ref().map(kind_name).filter(|kind| !kinds.contains(kind)) {
+                        not_allowed(path, field, kind, kinds, problems);
+                    }
                 }
                 let times = Times {
                     timeout: undo.timeout,
@@ -146,8 +153,10 @@ fn check_step(vertex: &Vertex<'_>, step: &StepDefinition, problems: &mut Vec<Pro
 fn check_times_usual(flat: &Flat<'_>, vertex: &Vertex<'_>, times: f64) -> Option<Problem> {
     let path = format!("{}.attempt_timeout_times_usual", vertex.path);
     let mut around = std::iter::successors(vertex.parent, |index| flat.vertices[*index].parent);
-    if vertex.role == Role::OnAttention || around.any(|index| !matches!(flat.vertices[index].kind(), Some(Kind::Group(_)))) {
-        let problem = Problem::error(path, "field-not-allowed", "a step in a loop or in `on_attention` has no usual duration");
+    if matches!(vertex.role, Role::OnAttention | Role::Undoing)
+        || around.any(|index| !matches!(flat.vertices[index].kind(), Some(Kind::Group(_))))
+    {
+        let problem = Problem::error(path, "field-not-allowed", "a step in a loop, a compensation or `on_attention` has no usual duration");
         return Some(problem.with_hint("use `attempt_timeout`, or move the step into a child workflow"));
     }
     (!(1.0..=TIMES_USUAL_MAX).contains(&times)).then(|| {
@@ -184,6 +193,7 @@ fn is_present(step: &StepDefinition, field: &str) -> bool {
     match field {
         "with" => step.with.is_some(),
         "retry" => step.retry.is_some(),
+        "errors" => !step.errors.is_empty(),
         "timeout" => step.timeout.is_some() || step.timeout_expression.is_some(),
         "attempt_timeout" => step.attempt_timeout.is_some(),
         "attempt_timeout_times_usual" => step.attempt_timeout_times_usual.is_some(),

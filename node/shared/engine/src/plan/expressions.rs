@@ -28,6 +28,7 @@ struct Ids<'d> {
     parse_cache: ParseCache,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
     since_format_4: OnceCell<String>,
+    reads_details: Cell<bool>,
 }
 
 impl Steps for Ids<'_> {
@@ -49,6 +50,7 @@ impl Steps for Ids<'_> {
         let step = self.flat.vertices[reference.index].step()?;
         let declared = match &step.kind {
             Some(Kind::Signal(signal)) => self.definition.signals.get(&signal.name),
+            Some(Kind::Approval(approval)) => approval.values.as_ref().map(|values| &values.output_schema),
             _ => None,
         };
         step.output_schema.as_ref().or(declared).or_else(|| outputs::schema(step.kind.as_ref()?))
@@ -76,6 +78,10 @@ impl Steps for Ids<'_> {
         if matches!(member, "depth" | "dry_run") {
             self.since_format_4.get_or_init(|| format!("`run.{member}`"));
         }
+    }
+
+    fn note_details(&self) {
+        self.reads_details.set(true);
     }
 
     fn has_room_for(&self, source: &str) -> bool {
@@ -140,6 +146,7 @@ impl<'d> Compiler<'d> {
             parse_cache: ParseCache::default(),
             allowed_cuts: RefCell::default(),
             since_format_4: OnceCell::new(),
+            reads_details: Cell::new(false),
         };
         Self {
             definition,
@@ -177,6 +184,11 @@ impl<'d> Compiler<'d> {
     /// The first thing that was noted so.
     pub(super) fn since_format_4(&self) -> Option<String> {
         self.ids.since_format_4.get().cloned()
+    }
+
+    /// The first thing in an expression that had no value before format 6.
+    pub(super) fn since_format_6(&self) -> Option<String> {
+        self.ids.reads_details.get().then(|| "`error.details`".to_owned())
     }
 
     /// Compiles a CEL expression. `below` is its path relative to `at`, such as `.if`.

@@ -142,8 +142,12 @@ impl<'d> Flat<'d> {
             if let Some(undo) = &step.compensate {
                 let id = format!("{}:compensate", step.id);
                 let source = Source::Compensation(undo, step);
-                let undo = self.add(id, format!("{path}.compensate"), parent, Role::Compensation { of: index }, source);
-                self.vertices[index].compensation = Some(undo);
+                let vertex = self.add(id, format!("{path}.compensate"), parent, Role::Compensation { of: index }, source);
+                self.vertices[index].compensation = Some(vertex);
+                if let Some(Kind::Group(group)) = &undo.kind {
+                    let path = format!("{path}.compensate.group.steps");
+                    self.vertices[vertex].body = self.scope(&path, &group.steps, Some(vertex), Role::Undoing, depth + 1, count, problems);
+                }
             }
         }
         scope

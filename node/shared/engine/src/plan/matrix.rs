@@ -6,16 +6,17 @@ use crate::Kind;
 pub const KINDS: [&str; 14] =
     ["task", "http", "wait", "signal", "approval", "gate", "group", "for_each", "repeat", "workflow", "set", "emit", "fail", "use"];
 
-const EXECUTED: &[&str] = &["task", "http", "gate", "emit"];
+pub(super) const EXECUTED: &[&str] = &["task", "http", "gate", "emit"];
 const RETRIED: &[&str] = &["task", "http", "gate", "emit", "group", "for_each", "repeat", "workflow", "use"];
 const UNDONE: &[&str] = &["task", "http", "emit", "group", "for_each", "repeat", "workflow", "use"];
 const TIMED: &[&str] = &["task", "http", "wait", "signal", "approval", "gate", "group", "for_each", "repeat", "workflow", "emit", "use"];
 
 /// The fields that only some kinds allow, each with these kinds. All kinds allow the other fields:
 /// `id`, `needs`, `if`, `run_on`, `continue_on_error`, `description` and `labels`.
-pub const FIELDS: [(&str, &[&str]); 12] = [
+pub const FIELDS: [(&str, &[&str]); 13] = [
     ("with", &["task", "workflow", "use"]),
     ("retry", RETRIED),
+    ("errors", &["task", "http", "emit"]),
     ("timeout", TIMED),
     ("attempt_timeout", EXECUTED),
     ("attempt_timeout_times_usual", &["task", "http", "emit"]),

@@ -52,7 +52,7 @@ fn is_at_the_end(flat: &Flat<'_>, vertex: usize) -> bool {
     match flat.vertices[vertex].role {
         Role::Finally | Role::OnAttention => true,
         Role::Guard { of } | Role::Compensation { of } => is_at_the_end(flat, of),
-        Role::Body => false,
+        Role::Body | Role::Undoing => false,
     }
 }
 

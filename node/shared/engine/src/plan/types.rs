@@ -61,6 +61,8 @@ pub struct Plan {
     pub since_format_4: Option<String>,
     /// The same for format 5.
     pub since_format_5: Option<String>,
+    /// The first thing in an expression that had no value before format 6.
+    pub since_format_6: Option<String>,
     pub(crate) output: Option<Template>,
     pub(crate) search: Vec<super::SearchValue>,
     /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.
@@ -144,6 +146,7 @@ pub struct PlannedStep {
     /// Free labels of the step, which the worker receives.
     pub labels: BTreeMap<String, String>,
     pub(crate) condition: Option<Expression>,
+    pub(crate) errors: Vec<super::kinds::ErrorRule>,
     /// Computes the time limit, in place of `timeout`.
     pub(crate) computed_timeout: Option<Expression>,
     pub(crate) description: Option<Box<PlannedDescription>>,
@@ -203,6 +206,8 @@ pub enum Role {
         /// Index of the step that is undone.
         of: usize,
     },
+    /// The step is inside of a compensation that uses a template.
+    Undoing,
     /// The step watches a group. It starts with the group, never succeeds, and is stopped when the
     /// group's steps have ended.
     Guard {
@@ -218,7 +223,7 @@ impl Role {
             Self::Body => RoleName::Body.name(),
             Self::Finally => RoleName::Finally.name(),
             Self::OnAttention => RoleName::OnAttention.name(),
-            Self::Compensation { .. } => RoleName::Compensation.name(),
+            Self::Compensation { .. } | Self::Undoing => RoleName::Compensation.name(),
             Self::Guard { .. } => RoleName::Guard.name(),
         }
     }
@@ -345,7 +350,7 @@ pub struct PlannedSignal {
 }
 
 /// A step that waits for people to approve.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct PlannedApproval {
     /// Roles that may approve. A person needs one of them.
     pub approvers: Vec<String>,
@@ -353,6 +358,8 @@ pub struct PlannedApproval {
     pub required: u32,
     /// Whether the person who started the root run is excluded.
     pub exclude_starter: bool,
+    /// Set if the step asks for values.
+    pub values: Option<std::sync::Arc<crate::AskedValues>>,
 }
 
 /// A step that executes a group of steps.

@@ -88,7 +88,7 @@ impl<'a> PolicySubject<'a> {
     }
 
     pub(super) fn is_compensation(&self) -> bool {
-        matches!(self, Self::Step { step, .. } if step.undoes().is_some())
+        matches!(self, Self::Step { step, .. } if step.is_undoing())
     }
 }
 
@@ -359,7 +359,7 @@ fn after_approval(plan: &Plan) -> Vec<bool> {
         };
         let is_approved = match step.role {
             Role::Compensation { of } | Role::Guard { of } => approved[of],
-            Role::Body | Role::Finally | Role::OnAttention => {
+            Role::Body | Role::Finally | Role::OnAttention | Role::Undoing => {
                 step.parent.is_some_and(|parent| approved[parent])
                     || (step.run_on == RunOn::Success && step.needs.iter().any(proves_approval))
             }

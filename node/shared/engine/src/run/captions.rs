@@ -97,6 +97,14 @@ impl<'r> Captions<'r> {
         cut(text, DESCRIPTION_CHARS_MAX)
     }
 
+    /// The values that were given for an approval, as JSON. Empty if there are none, or if they are hidden.
+    pub fn values(&self, step: &str) -> String {
+        let digest = self.head.migrated.as_ref().map_or(self.info.digest, |migrated| migrated.digest);
+        let state = (self.entry)(&StepId::from(step)).filter(|_| !self.audience.hides_values).unwrap_or_default();
+        let mut given = state.approvals.iter().rev().filter(|given| given.digest == digest || state.status.is_final());
+        given.find_map(|given| given.values.as_ref()).map(|values| String::from_utf8_lossy(&values.data).into_owned()).unwrap_or_default()
+    }
+
     fn own_name(&self, item: StepId, time: Timestamp) -> Option<String> {
         let (container, position) = item.as_item()?;
         let each = self.for_each(&container)?;
@@ -182,6 +190,10 @@ impl Scope for Reader<'_, '_> {
             Root::Output(index) => self.captions.output(step(index)),
             Root::Status(index) => value(entry(&step(index)).map_or(StepStatus::Pending, |state| state.status).name().into()),
             Root::Error(index) => value(entry(&step(index)).map_or(Value::Null, |state| documents::error(&state))),
+            Root::DetailedError(index) => {
+                let failed = entry(&step(index)).filter(|state| state.status == StepStatus::Failed);
+                value(failed.and_then(|state| state.failure).as_ref().map_or(Value::Null, documents::detailed_failure))
+            }
             Root::Item(container) => {
                 let (id, position) = item(container)?;
                 value(self.captions.list(&id).and_then(|list| list.items.get(position as usize).cloned()).unwrap_or_default())

@@ -124,6 +124,12 @@ pub(super) fn error(state: &StepState) -> Value {
     }
 }
 
+/// A failure with its details. These are null if there are none, or if they are no JSON.
+pub(crate) fn detailed_failure(failure: &crate::Failure) -> Value {
+    let details = failure.details.as_ref().and_then(|details| parse(details, "the details").ok()).unwrap_or_default();
+    json!({"type": failure.kind, "message": failure.message, "details": *details})
+}
+
 /// The value of `run.status`. While `finally` is executed, this is the status that the run is going
 /// to end with.
 pub(super) fn run_status(head: &RunHead) -> &'static str {

@@ -44,7 +44,9 @@ impl<'p> Instance<'p> {
         let within = id.within();
         let owner = match step.role {
             Role::Guard { of } => Some(&plan.steps[of]),
-            Role::Body | Role::Finally | Role::OnAttention | Role::Compensation { .. } => step.parent.map(|parent| &plan.steps[parent]),
+            Role::Body | Role::Finally | Role::OnAttention | Role::Compensation { .. } | Role::Undoing => {
+                step.parent.map(|parent| &plan.steps[parent])
+            }
         };
         let scope = match owner {
             None => None,
@@ -79,7 +81,7 @@ impl<'p> Instance<'p> {
     pub(crate) fn is_body(&self) -> bool {
         match self.step.role {
             _ if self.undoes => false,
-            Role::Body => true,
+            Role::Body | Role::Undoing => true,
             Role::Finally | Role::OnAttention => self.scope.is_some(),
             Role::Compensation { .. } | Role::Guard { .. } => false,
         }
@@ -87,7 +89,7 @@ impl<'p> Instance<'p> {
 
     /// True for ordinary work. False for compensations and for the steps of `on_attention`.
     pub(crate) fn goes_forward(&self) -> bool {
-        !self.undoes && self.step.role != Role::OnAttention
+        !self.undoes && !matches!(self.step.role, Role::OnAttention | Role::Undoing)
     }
 
     /// Path of the innermost item that contains this entry.

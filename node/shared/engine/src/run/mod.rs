@@ -23,6 +23,7 @@ mod timers;
 mod view;
 
 pub use captions::{Audience, Captions};
+pub(crate) use documents::detailed_failure;
 pub(crate) use draft::Draft;
 pub use draft::NextState;
 pub(crate) use index::EntryKey;

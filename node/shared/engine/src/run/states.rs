@@ -26,7 +26,7 @@ pub(crate) trait States {
                 return Some(match instance.step.role {
                     Role::Finally => self.head().generation,
                     Role::OnAttention => self.head().attentions.saturating_sub(1),
-                    Role::Body | Role::Compensation { .. } | Role::Guard { .. } => 0,
+                    Role::Body | Role::Compensation { .. } | Role::Undoing | Role::Guard { .. } => 0,
                 });
             }
         };
@@ -44,7 +44,7 @@ pub(crate) trait States {
                 (status, _) if status.is_final() => false,
                 (_, Role::Finally) => head.phase() == Phase::Finally,
                 (_, Role::Body) => matches!(head.phase(), Phase::Forward | Phase::Observing),
-                (_, Role::OnAttention | Role::Compensation { .. } | Role::Guard { .. }) => false,
+                (_, Role::OnAttention | Role::Compensation { .. } | Role::Undoing | Role::Guard { .. }) => false,
             };
         };
         self.entry(scope).is_some_and(|state| {
@@ -52,7 +52,7 @@ pub(crate) trait States {
             state.status == StepStatus::Running
                 && match instance.step.role {
                     Role::Guard { .. } => phase == Phase::Forward,
-                    Role::Body | Role::Finally | Role::OnAttention => matches!(phase, Phase::Forward | Phase::Observing),
+                    Role::Body | Role::Finally | Role::OnAttention | Role::Undoing => matches!(phase, Phase::Forward | Phase::Observing),
                     Role::Compensation { .. } => false,
                 }
         })

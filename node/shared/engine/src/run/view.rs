@@ -19,7 +19,7 @@ pub(crate) struct View<'v, 'd> {
     pub(crate) within: Option<StepId>,
     /// The step that the reader undoes, if the reader is a compensation.
     pub(crate) undoes: Option<StepId>,
-    /// A document that exists only for this evaluation: the signal that is being matched, or the
+    /// A document that exists only for this evaluation: the signal or the failure that is being matched, or the
     /// output of a child run.
     pub(crate) given: Option<Arc<Value>>,
     /// The value of `now`. What is evaluated again later has the time of its first evaluation.
@@ -55,6 +55,21 @@ impl View<'_, '_> {
             Some((status, _)) => status,
         };
         Ok(Arc::new(status.name().into()))
+    }
+
+    /// A group has the details of the step in it that has failed first.
+    fn detailed_error(&self, index: usize) -> Document {
+        let failed = |index: usize| self.step(index).map(|(_, state)| state).filter(|state| state.status == StepStatus::Failed);
+        let Some(failure) = failed(index).and_then(|state| state.failure.as_ref()) else { return Ok(Arc::new(Value::Null)) };
+        let steps = &self.draft.run.plan().steps;
+        let cause_in = |group: &usize| {
+            let inner = steps[*group].body.iter().filter(|_| matches!(steps[*group].kind, PlannedKind::Group(_)));
+            inner.filter_map(|inner| Some((failed(*inner).filter(|state| !state.handled)?.ended_at, *inner))).min().map(|(_, inner)| inner)
+        };
+        let cause = std::iter::successors(Some(index), cause_in).last().and_then(failed);
+        let details = cause.and_then(|state| state.failure.as_ref()?.details.as_ref());
+        let details = self.draft.parse(details, "the details of the failure")?;
+        Ok(Arc::new(serde_json::json!({"type": failure.kind, "message": failure.message, "details": *details})))
     }
 
     /// The item of the container that the reader is in.
@@ -120,6 +135,7 @@ impl Scope for View<'_, '_> {
             Root::Output(index) => self.output(index),
             Root::Status(index) => self.status(index),
             Root::Error(index) => value(self.step(index).map_or(Value::Null, |(_, state)| documents::error(state))),
+            Root::DetailedError(index) => self.detailed_error(index),
             Root::Parameters(group) => self.parameters(group),
             Root::Carried(repeat) => self.carried(repeat, false),
             Root::CarriedOut(repeat) => self.carried(repeat, true),
@@ -131,6 +147,7 @@ impl Scope for View<'_, '_> {
             }
             Root::Signal => self.given.clone().ok_or_else(|| "there is no signal here".to_owned()),
             Root::This => self.undone(),
+            Root::Named(_) if let Some(given) = &self.given => Ok(given.clone()),
             Root::Constant | Root::Named(_) => Err("it is not available here".to_owned()),
         }
     }

@@ -18,8 +18,9 @@ pub(super) fn add(steps: &mut Vec<StepDefinition>, args: &Args) {
 
 fn scope<'s>(steps: &'s mut [StepDefinition], id: &str) -> Option<&'s mut Vec<StepDefinition>> {
     steps.iter_mut().find_map(|step| {
-        let found = step.id == id;
-        let steps = match step.kind.as_mut()? {
+        let is_undo = id.strip_suffix(":compensate") == Some(&step.id);
+        let found = step.id == id || is_undo;
+        let steps = match if is_undo { step.compensate.as_mut()?.kind.as_mut()? } else { step.kind.as_mut()? } {
             Kind::Group(group) => &mut group.steps,
             Kind::ForEach(each) => &mut each.steps,
             Kind::Repeat(repeat) => &mut repeat.steps,
@@ -58,24 +59,34 @@ fn step(args: &Args) -> StepDefinition {
             Box::new(CompensationDefinition {
                 with: args.get("undo_with").map(json),
                 condition: args.get("undo_if").map(plain),
-                kind: Some(Kind::Task(TaskDefinition {
-                    task_type: task_type.to_owned(),
-                    fail_on_crash: args.flag("undo_once"),
-                    ..TaskDefinition::default()
-                })),
+                kind: Some(match task_type {
+                    "use" => Kind::Group(GroupDefinition { used: Some(Default::default()), ..GroupDefinition::default() }),
+                    _ => Kind::Task(TaskDefinition {
+                        task_type: task_type.to_owned(),
+                        fail_on_crash: args.flag("undo_once"),
+                        ..TaskDefinition::default()
+                    }),
+                }),
                 retry: retry(args, "undo_"),
                 ..CompensationDefinition::default()
             })
         }),
         point_of_no_return: args.flag("no_return"),
         read_only: args.flag("read_only"),
+        errors: args.get("errors").map(json).iter().filter_map(|rules| rules.as_array()).flatten().map(error_rule).collect(),
         ..StepDefinition::default()
     }
 }
 
+/// Parses `[if, type, retryable]`.
+fn error_rule(rule: &serde_json::Value) -> crate::ErrorRuleDefinition {
+    let text = |at: usize| rule[at].as_str().unwrap_or_default().to_owned();
+    crate::ErrorRuleDefinition { condition: text(0), failure_type: text(1), retryable: rule[2].as_bool() }
+}
+
 /// Parses a dependency: `a`, or `a:succeeded+failed` with the accepted outcomes.
 fn need(text: &str) -> NeedDefinition {
-    let (step, accept) = text.split_once(':').unwrap_or((text, ""));
+    let (step, accept) = text.split_once(':').filter(|(_, rest)| !rest.starts_with("compensate")).unwrap_or((text, ""));
     let accept = accept.split('+').filter(|word| !word.is_empty()).map(|word| match word {
         "succeeded" => AcceptedEnd::Succeeded,
         "failed" => AcceptedEnd::Failed,
@@ -130,6 +141,7 @@ fn kind(word: &str, args: &Args) -> Kind {
             approvers: args.get("approvers").unwrap_or("managers").split(',').map(str::to_owned).collect(),
             required: number("required"),
             exclude_starter: args.flag("exclude_starter"),
+            values: None,
         }),
         "http" => Kind::Http(HttpDefinition { url: text("url"), fail_on_crash: args.flag("once"), ..HttpDefinition::default() }),
         "gate" => Kind::Gate(gate(args.get("condition").unwrap_or("value < 1"))),

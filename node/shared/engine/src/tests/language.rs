@@ -40,7 +40,7 @@ impl Scope for Documents {
             Root::Input => self.input.clone(),
             Root::Output(_) => self.output.clone(),
             Root::Status(_) => json!("succeeded"),
-            Root::Error(_) => Value::Null,
+            Root::Error(_) | Root::DetailedError(_) => Value::Null,
             Root::Run => json!({"id": "r", "labels": {"team": "x"}, "started_at": "1970-01-01T00:00:00Z"}),
             Root::Now => json!("1970-01-01T00:00:10Z"),
             _ => Value::Null,

@@ -142,7 +142,7 @@ fn step(shape: &Shape, id: String, needs: Vec<String>, count: &mut usize) -> Ste
             matches: shape.reads.then(|| "signal.payload.x > 0".to_owned()),
             unbuffered: shape.delay,
         }),
-        3 => Kind::Approval(ApprovalDefinition { approvers: vec!["managers".to_owned()], required: 1, exclude_starter: false }),
+        3 => Kind::Approval(ApprovalDefinition { approvers: vec!["managers".to_owned()], required: 1, ..Default::default() }),
         4 => Kind::Workflow(ChildDefinition {
             name: "child".to_owned(),
             compensate_child: shape.reads,

@@ -240,6 +240,7 @@ impl World {
     fn signal(&mut self, value: u8) {
         let id = format!("{}-{value}", self.events.len());
         let signal = Command::Signal {
+            with_start: true,
             name: "go".to_owned(),
             id,
             payload: Some(Payload::json(&json!({"x": i32::from(value) - 50}))),
@@ -251,7 +252,7 @@ impl World {
     }
 
     fn approve(&mut self, step: &StepId, approve: bool) {
-        let _ = self.act(&Command::Approve { step: step.clone(), approve, principal: manager(), reason: String::new() });
+        let _ = self.act(&Command::Approve { values: None, step: step.clone(), approve, principal: manager(), reason: String::new() });
     }
 
     fn child(&mut self, step: &StepId, how: u8) {

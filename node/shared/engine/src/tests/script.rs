@@ -116,7 +116,13 @@ impl Script {
             "signal" => {
                 let id = args.get("id").unwrap_or("s1").to_owned();
                 let payload = args.positional.get(1).map(|text| payload(text));
-                return Command::Signal { name: args.at(0).to_owned(), id, payload, principal: principal() };
+                return Command::Signal {
+                    name: args.at(0).to_owned(),
+                    id,
+                    payload,
+                    principal: principal(),
+                    with_start: args.get("with") == Some("start"),
+                };
             }
             "migrate" => {
                 let plan = PlanRef(Arc::new(plan(&self.definition).unwrap()));
@@ -133,7 +139,9 @@ impl Script {
         });
         let child = child.map(|child| child.uid).unwrap_or_default();
         match word {
-            "approve" | "reject" => return Command::Approve { step, approve: word == "approve", principal: principal(), reason },
+            "approve" | "reject" => {
+                return Command::Approve { values: None, step, approve: word == "approve", principal: principal(), reason };
+            }
             "restart" => return Command::RestartFrom { step, principal: principal(), reason },
             "skip" => return Command::Skip { step, output: args.get("output").map(payload), principal: principal(), reason },
             "child_started" => return Command::ChildStarted { step, child },
@@ -429,7 +437,7 @@ fn outcome(word: &str, args: &Args) -> Outcome {
                 .find(|word| !FLAGS.contains(&word.as_str()))
                 .map(|word| plain(word))
                 .unwrap_or_default(),
-            details: None,
+            details: args.get("details").map(payload),
             non_retryable: args.flag("non_retryable"),
             nothing_done: args.flag("nothing_done"),
             retry_after: args.get("retry_after").map(duration),

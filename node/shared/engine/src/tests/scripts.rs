@@ -85,3 +85,21 @@ fn first_difference(recorded: &str, actual: &str) -> String {
         None => "one has more lines".to_owned(),
     }
 }
+
+#[test]
+fn a_day_of_blocking_adds_less_than_a_mebibyte_to_the_history() {
+    let (mut script, large) = (Script::new(), "x".repeat(100_000));
+    for command in [&format!("step a task with=\"{large}\""), "start", "lease a", "record a charge is=repairable"] {
+        script.command(command);
+    }
+    let (began, before) = script.world_ref().map(|world| (world.now, world.events.len())).unwrap();
+    while script.world_ref().unwrap().now < began.plus(crate::Millis(24 * 60 * 60 * 1000)) {
+        for command in [&format!("fail a StepOrderChanged {} non_retryable", &large[..8000]), "fire", "lease a"] {
+            script.command(command);
+        }
+    }
+    let world = script.world_ref().unwrap();
+    // The text of an event is longer than its encoding.
+    let bytes: usize = world.events[before..].iter().map(|event| format!("{event:?}").len()).sum();
+    assert!(world.run.head().blocked == 1 && bytes < 1 << 20, "{bytes}");
+}

@@ -89,7 +89,7 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::ScopeReopened { step, step_deadline } => format!("{step} goes on{}", at("ended by", *step_deadline)),
         EventKind::StepAwaiting { step, restores: 1.., .. } => format!("{step} withheld"),
         EventKind::StepAwaiting { step, step_deadline, .. } => format!("{step} awaiting{}", at("ended by", *step_deadline)),
-        EventKind::SignalReceived { name, id, payload, principal } => {
+        EventKind::SignalReceived { name, id, payload, principal, with_start: _ } => {
             format!("signal {name} {id} from {}{}", principal.subject, value("with", payload.as_ref()))
         }
         EventKind::SignalConsumed { signal, step } => format!("{step} took signal {} of {}", signal.name, signal.seq),

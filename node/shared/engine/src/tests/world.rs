@@ -135,6 +135,7 @@ impl World {
             restores: self.restores,
             format: self.format,
             last_lines: &|_, _| None,
+            refuses_child: &|workflow, _| (workflow == "missing").then(|| "there is no such workflow".to_owned()),
             is_cost: &|_| false,
             policies: &self.policies,
             credits,

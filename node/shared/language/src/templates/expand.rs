@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorus_engine::{Problem, STEPS_MAX, TEMPLATE_SEPARATOR, UsedTemplate};
-use quorus_proto::v1::{GroupStep, Step, Template, TemplateSpec, UseStep, WorkflowSpec, step::Kind};
+use quorus_engine::{Problem, STEPS_MAX, StepId, TEMPLATE_SEPARATOR, UsedTemplate};
+use quorus_proto::v1::{Compensation, GroupStep, Step, Template, TemplateSpec, UseStep, WorkflowSpec, compensation, step::Kind};
 
 use super::{each_step, fields::Parameters, fixed, inner_steps, origins::Origins, parameters, shipped};
 use crate::{
     language::schema,
     workflow::{
-        defaults,
+        defaults, order,
         size::{Size, values_in},
     },
 };
@@ -37,6 +37,7 @@ pub(crate) struct Use {
 /// Expands the templates of a workflow, and copies its defaults into the steps. Problems have the paths of the result.
 /// Stops as soon as `size` has an excess, and leaves the workflow incomplete.
 pub(crate) fn resolve(spec: &mut WorkflowSpec, size: &Size, problems: &mut Vec<Problem>) -> Origins {
+    order::apply(spec);
     let mut templates = std::mem::take(&mut spec.templates);
     templates.values_mut().for_each(shipped::add_later_fields);
     let with_patterns =
@@ -96,32 +97,49 @@ impl<'t> Expander<'t> {
                 self.problems.push(Problem::error(format!("{path}.from_parameters"), "unknown-field", message));
             }
             if let Some(Kind::Use(wanted)) = step.kind.take_if(|kind| matches!(kind, Kind::Use(_))) {
-                step.kind = Some(Kind::Group(self.group(&path, step, wanted)));
+                step.kind = Some(Kind::Group(self.group(&path, (&step.id, &mut step.with), wanted)));
             } else if let Some((kind, inner)) = inner_steps(step) {
                 self.steps(&format!("{path}.{kind}.steps"), inner);
+            }
+            if let Some(undo) = &mut step.compensate {
+                self.compensation(&format!("{path}.compensate"), &step.id, undo);
             }
         }
     }
 
-    fn group(&mut self, path: &str, step: &mut Step, wanted: UseStep) -> GroupStep {
-        let local = |id: &str| format!("{}{TEMPLATE_SEPARATOR}{id}", step.id);
+    fn compensation(&mut self, path: &str, step: &str, undo: &mut Compensation) {
+        match undo.kind.take_if(|kind| matches!(kind, compensation::Kind::Use(_) | compensation::Kind::Group(_))) {
+            Some(compensation::Kind::Use(wanted)) => {
+                let mut group = self.group(path, (StepId::from(step).compensation().as_str(), &mut undo.with), wanted);
+                // Nothing undoes a compensation.
+                each_step(&mut group.steps, &mut |inner| (inner.compensate, inner.point_of_no_return) = (None, false));
+                undo.kind = Some(compensation::Kind::Group(group));
+            }
+            Some(_) => {
+                let problem = Problem::error(path, "field-not-allowed", "a compensation can't be a `group`");
+                self.problems.push(problem.with_hint("write its steps as a template in `spec.templates`, and name that in `use`"));
+            }
+            None => {}
+        }
+    }
+
+    fn group(&mut self, path: &str, (id, with): (&str, &mut Option<Template>), wanted: UseStep) -> GroupStep {
+        let local = |inner: &str| format!("{id}{TEMPLATE_SEPARATOR}{inner}");
         let (name, template) = match self.find(path, &wanted.name) {
             Ok(found) => found,
             Err(problem) => {
                 self.problems.push(problem);
                 // With a step in place of the template, the planner finds the other mistakes of the workflow.
                 let stand_in = Step { id: local("unknown"), kind: Some(Kind::Set(Template { json: "null".into() })), ..Step::default() };
-                step.with = None;
-                self.origins
-                    .uses
-                    .insert(path.to_owned(), Use { template: wanted.name, id: step.id.clone(), used: UsedTemplate::default() });
+                *with = None;
+                self.origins.uses.insert(path.to_owned(), Use { template: wanted.name, id: id.to_owned(), used: UsedTemplate::default() });
                 return GroupStep { steps: vec![stand_in], ..GroupStep::default() };
             }
         };
         let mut group = GroupStep { steps: template.steps.clone(), output: template.output.clone(), ..GroupStep::default() };
         each_step(&mut group.steps, &mut |inner| {
             self.step_count += 1;
-            if self.size.add_values(path, inner.needs.len()) && self.size.add_copied(path, (1 + inner.needs.len()) * step.id.len()) {
+            if self.size.add_values(path, inner.needs.len()) && self.size.add_copied(path, (1 + inner.needs.len()) * id.len()) {
                 inner.id = local(&inner.id);
                 inner.needs.iter_mut().for_each(|need| need.step = local(&need.step));
             }
@@ -130,8 +148,8 @@ impl<'t> Expander<'t> {
         if !self.has_room(path) {
             return group;
         }
-        let used = self.give_parameters(path, (name, template), &mut step.with, &mut group);
-        self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: step.id.clone(), used });
+        let used = self.give_parameters(path, (name, template), with, &mut group);
+        self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: id.to_owned(), used });
 
         let inner = format!("{path}.group.steps");
         self.within.push(name);

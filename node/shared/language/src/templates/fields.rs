@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use quorus_engine::Problem;
-use quorus_proto::v1::{Step, Template, TemplateSpec, step::Kind, wait_step};
+use quorus_proto::v1::{Compensation, Step, Template, TemplateSpec, UseStep, compensation, step::Kind, wait_step};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -38,7 +38,12 @@ impl Parameters<'_> {
                 problems.extend(self.set(&path, step, &field, &name).err());
             }
             problems.extend(self.check_computed_durations(&path, step).err());
-            self.pass_on(&path, step);
+            if let Some(Kind::Use(used)) = &step.kind {
+                self.pass_on(&path, used, &mut step.with);
+            }
+            if let Some(Compensation { kind: Some(compensation::Kind::Use(used)), with, .. }) = &mut step.compensate {
+                self.pass_on(&path, used, with);
+            }
             if let Some((kind, inner)) = inner_steps(step) {
                 self.set_fields(&format!("{path}.{kind}.steps"), inner, problems);
             }
@@ -94,8 +99,8 @@ impl Parameters<'_> {
     }
 
     /// Lets a use inside of the template see which parameters are known, and which are left out.
-    fn pass_on(&self, path: &str, step: &mut Step) {
-        let (Some(Kind::Use(used)), Some(with), Some(given)) = (&step.kind, &mut step.with, self.given.as_object()) else { return };
+    fn pass_on(&self, path: &str, used: &UseStep, with: &mut Option<Template>) {
+        let (Some(with), Some(given)) = (with, self.given.as_object()) else { return };
         let inner = self.templates.get(&used.name).and_then(|inner| inner.input_schema.as_ref());
         let schema_bytes = inner.map_or(0, |schema| schema.json.len());
         let inner: Value = inner.and_then(|schema| serde_json::from_str(&schema.json).ok()).unwrap_or_default();

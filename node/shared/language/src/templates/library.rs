@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 use quorus_engine::Problem;
-use quorus_proto::v1::{Metadata, Step, StepTemplate, TemplateSpec, UseStep, Workflow, WorkflowSpec, step::Kind};
+use quorus_proto::v1::{Metadata, Step, StepTemplate, TemplateSpec, UseStep, Workflow, WorkflowSpec, compensation, step::Kind};
 use sha2::{Digest as _, Sha256};
 
 use super::{
@@ -221,6 +221,9 @@ fn qualified(namespace: &str, name: &str) -> String {
 fn each_use(steps: &mut [Step], mut visit: impl FnMut(&mut UseStep)) {
     each_step(steps, &mut |step| {
         if let Some(Kind::Use(used)) = &mut step.kind {
+            visit(used);
+        }
+        if let Some(compensation::Kind::Use(used)) = step.compensate.as_mut().and_then(|undo| undo.kind.as_mut()) {
             visit(used);
         }
     });

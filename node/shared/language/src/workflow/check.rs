@@ -88,6 +88,9 @@ fn output_schemas(path: &str, steps: &[StepDefinition], age: Age, valid: &mut BT
             }
             schema_defaults::warn_of_unused(&path, schema, problems);
         }
+        if let Some(Kind::Group(group)) = step.compensate.as_ref().and_then(|undo| undo.kind.as_ref()) {
+            output_schemas(&format!("{path}.compensate.group.steps"), &group.steps, age, valid, problems);
+        }
         match &step.kind {
             Some(Kind::Group(group)) => output_schemas(&format!("{path}.group.steps"), &group.steps, age, valid, problems),
             Some(Kind::ForEach(each)) => output_schemas(&format!("{path}.for_each.steps"), &each.steps, age, valid, problems),

@@ -16,6 +16,7 @@ use crate::workflow::{
     size::{Age, Size},
 };
 
+mod asked;
 mod kind;
 mod step;
 mod value;

@@ -3,7 +3,8 @@
 
 use prost::Message as _;
 use quorus_proto::v1::{
-    Compensation, EmitStep, GateStep, HttpStep, Step, StepDefaults, TaskStep, Template, compensation, gate_step, metric_query, step,
+    Compensation, EmitStep, ErrorRule, GateStep, GroupStep, HttpStep, Step, StepDefaults, TaskStep, Template, compensation, gate_step,
+    metric_query, step,
 };
 use serde_json::Value;
 
@@ -84,16 +85,7 @@ impl Copier<'_> {
             Some(step::Kind::Emit(emit)) => self.emit(path, emit),
             // The attempt of a gate lasts as long as it watches, so the time limits of other steps don't fit it.
             Some(step::Kind::Gate(gate)) => return self.gate(&format!("{path}.gate"), gate),
-            Some(step::Kind::Group(group)) => {
-                if let Some(gate) = group.guard.as_mut().and_then(|guard| guard.gate.as_mut()) {
-                    self.gate(&format!("{path}.group.guard.gate"), gate);
-                }
-                let outside = self.is_in_template;
-                self.is_in_template |= self.origins.uses.contains_key(path);
-                self.steps(&format!("{path}.group.steps"), &mut group.steps);
-                self.is_in_template = outside;
-                return;
-            }
+            Some(step::Kind::Group(group)) => return self.group(path, group),
             Some(step::Kind::ForEach(each)) => return self.steps(&format!("{path}.for_each.steps"), &mut each.steps),
             Some(step::Kind::Repeat(repeat)) => return self.steps(&format!("{path}.repeat.steps"), &mut repeat.steps),
             _ => return,
@@ -104,6 +96,7 @@ impl Copier<'_> {
             _ => {}
         }
         inherit!(self, path, step: retry, attempt_timeout, schedule_timeout);
+        self.errors(path, &mut step.errors);
         if step.timeout_expression.is_empty() {
             inherit!(self, path, step: timeout);
         }
@@ -125,9 +118,30 @@ impl Copier<'_> {
             }
             Some(compensation::Kind::Emit(emit)) => self.emit(path, emit),
             Some(compensation::Kind::Gate(gate)) => return self.gate(&format!("{path}.gate"), gate),
-            None => return,
+            Some(compensation::Kind::Group(group)) => return self.group(path, group),
+            Some(compensation::Kind::Use(_)) | None => return,
         }
         inherit!(self, path, undo: retry, timeout, attempt_timeout, schedule_timeout);
+        self.errors(path, &mut undo.errors);
+    }
+
+    fn group(&mut self, path: &str, group: &mut GroupStep) {
+        if let Some(gate) = group.guard.as_mut().and_then(|guard| guard.gate.as_mut()) {
+            self.gate(&format!("{path}.group.guard.gate"), gate);
+        }
+        let outside = self.is_in_template;
+        self.is_in_template |= self.origins.uses.contains_key(path);
+        self.steps(&format!("{path}.group.steps"), &mut group.steps);
+        self.is_in_template = outside;
+    }
+
+    fn errors(&mut self, path: &str, own: &mut Vec<ErrorRule>) {
+        for (index, rule) in self.defaults.errors.iter().enumerate() {
+            if !own.contains(rule) {
+                self.note(path, &format!("errors[{}]", own.len()), &format!("errors[{index}]"));
+                own.push(rule.clone());
+            }
+        }
     }
 
     fn on_crash(&mut self, path: &str, field: &str, own: &mut i32) {

@@ -39,6 +39,15 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.HttpStep.selectors", 6),
     ("quorus.v1.GateStep.selectors", 6),
     ("quorus.v1.EmitStep.selectors", 6),
+    ("quorus.v1.WorkflowSpec.sequential", 6),
+    ("quorus.v1.TemplateSpec.sequential", 6),
+    ("quorus.v1.GroupStep.sequential", 6),
+    ("quorus.v1.Step.errors", 6),
+    ("quorus.v1.StepDefaults.errors", 6),
+    ("quorus.v1.Compensation.errors", 6),
+    ("quorus.v1.Compensation.use", 6),
+    ("quorus.v1.Compensation.group", 6),
+    ("quorus.v1.ApprovalStep.input_schema", 6),
 ];
 
 /// The format that a workflow needs, and the reason.
@@ -67,7 +76,7 @@ pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
     let in_expression = plan.and_then(|plan| {
         let is_routed = plan.steps.iter().filter_map(|step| step.kind.task()).any(|task| task.is_routed());
         let route = is_routed.then(|| "an expression in a queue or a selector".to_owned());
-        since(6, route).or(since(5, plan.since_format_5)).or(since(4, plan.since_format_4))
+        since(6, route.or(plan.since_format_6)).or(since(5, plan.since_format_5)).or(since(4, plan.since_format_4))
     });
     in_message(&message).max(extension).max(in_expression)
 }

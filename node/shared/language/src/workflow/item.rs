@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorus_engine::TEMPLATE_SEPARATOR;
 use quorus_proto::v1::{Concurrency, FailStep, ForEachStep, Need, OnConflict, RunOn, Step, Template, Workflow, WorkflowSpec, step::Kind};
-use quorus_proto::v1::{JsonValue, TemplateSpec, UseStep};
+use quorus_proto::v1::{GroupStep, JsonValue, TemplateSpec, UseStep, compensation};
 
 use crate::output::render;
 use crate::templates::{expand, inner_steps, origins::Origins};
@@ -34,8 +34,11 @@ pub struct ItemWorkflow {
 /// Builds the workflow that repeats an item of a container. `None` if the workflow's steps have no
 /// such `for_each`. `key` is the concurrency key of the first run.
 pub fn item_workflow(workflow: &Workflow, container: &str, key: &str) -> Option<ItemWorkflow> {
-    let Some((group, container)) = container.rsplit_once(TEMPLATE_SEPARATOR) else { return alone(workflow, container) };
     let mut spec = workflow.spec.clone()?;
+    super::order::apply(&mut spec);
+    let Some((group, container)) = container.rsplit_once(TEMPLATE_SEPARATOR) else {
+        return alone(&Workflow { spec: Some(spec), ..workflow.clone() }, container);
+    };
     let origins = expand::resolve(&mut spec, &super::size::Size::default(), &mut Vec::new());
     let mut templates = BTreeMap::new();
     unexpand("spec.steps", &mut spec.steps, 0, &origins, &mut templates);
@@ -57,15 +60,23 @@ fn unexpand(path: &str, steps: &mut [Step], prefix: usize, origins: &Origins, te
             unexpand(&format!("{path}.{kind}.steps"), inner, used.map_or(prefix, |used| used.id.len() + 1), origins, templates);
         }
         if let (Some(found), Some(Kind::Group(group))) = (used, step.kind.take_if(|_| used.is_some())) {
-            let input_schema = found.used.input_schema.as_ref().map(|schema| JsonValue { json: schema.to_string() });
-            templates.insert(
-                found.id.clone(),
-                TemplateSpec { input_schema, steps: group.steps, output: group.output, ..TemplateSpec::default() },
-            );
-            step.kind = Some(Kind::Use(UseStep { name: found.id.clone(), defaults: None }));
+            step.kind = Some(Kind::Use(as_template(found, group, templates)));
+        }
+        let path = format!("{path}.compensate");
+        if let Some((found, undo)) = origins.uses.get(&path).zip(step.compensate.as_mut())
+            && let Some(compensation::Kind::Group(mut group)) = undo.kind.take()
+        {
+            unexpand(&format!("{path}.group.steps"), &mut group.steps, found.id.len() + 1, origins, templates);
+            undo.kind = Some(compensation::Kind::Use(as_template(found, group, templates)));
         }
         std::iter::once(&mut step.id).chain(step.needs.iter_mut().map(|need| &mut need.step)).for_each(|id| drop(id.drain(..prefix)));
     }
+}
+
+fn as_template(found: &expand::Use, group: GroupStep, templates: &mut BTreeMap<String, TemplateSpec>) -> UseStep {
+    let input_schema = found.used.input_schema.as_ref().map(|schema| JsonValue { json: schema.to_string() });
+    templates.insert(found.id.clone(), TemplateSpec { input_schema, steps: group.steps, output: group.output, ..TemplateSpec::default() });
+    UseStep { name: found.id.clone(), defaults: None }
 }
 
 fn alone(workflow: &Workflow, container: &str) -> Option<ItemWorkflow> {

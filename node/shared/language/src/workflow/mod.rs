@@ -12,6 +12,7 @@ pub(crate) mod format;
 pub(crate) mod header;
 pub(crate) mod item;
 pub(crate) mod load;
+pub(crate) mod order;
 pub(crate) mod planned;
 pub(crate) mod repeats;
 pub(crate) mod size;

@@ -21,7 +21,7 @@ pub fn planned_step(plan: &Plan, step: &PlannedStep) -> v1::PlannedStep {
         role: step.role.name().to_owned(),
         of: match step.role {
             Role::Compensation { of } | Role::Guard { of } => id(of),
-            Role::Body | Role::Finally | Role::OnAttention => String::new(),
+            Role::Body | Role::Finally | Role::OnAttention | Role::Undoing => String::new(),
         },
         retry: task.map(|task| &task.retry).or(step.retry.as_ref()).map(retry),
         timeout: step.timeout.map(duration),

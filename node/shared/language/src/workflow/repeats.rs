@@ -44,13 +44,14 @@ impl Warnings {
                 }
                 _ => contains_once,
             };
-            if let Some(undo) = &step.compensate {
+            if let Some(undo) = &mut step.compensate {
                 let (path, retry) = (format!("{path}.compensate"), undo.retry.as_ref());
-                match &undo.kind {
+                match &mut undo.kind {
+                    Some(compensation::Kind::Group(group)) => _ = self.steps(&format!("{path}.group.steps"), &mut group.steps),
                     Some(compensation::Kind::Task(task)) => self.task(&path, task, retry),
                     Some(compensation::Kind::Http(http)) => self.http(&path, http, retry),
                     Some(compensation::Kind::Emit(_)) => self.emit(&path, retry),
-                    Some(compensation::Kind::Gate(_)) | None => {}
+                    Some(compensation::Kind::Gate(_) | compensation::Kind::Use(_)) | None => {}
                 }
                 continue;
             }

@@ -319,3 +319,24 @@ fn a_guard_is_not_bound_to_nodes_that_may_be_missing() {
     );
     assert!(load(&text, "x.yaml").unwrap_err()[0].message.contains("a guard takes no `selectors`"));
 }
+
+#[test]
+fn the_values_of_an_approval_are_checked_like_other_paths() {
+    let ask = |schema: &str| format!("{{id: ok, timeout: 1h, approval: {{approvers: [r], input_schema: {schema}}}}}");
+    let ticket = ask("{properties: {ticket: {type: string}}}");
+    plan(&format!("{{sequential: true, steps: [{ticket}, {{id: a, set: '${{steps.ok.output.values.ticket}}'}}]}}"));
+    let misspelt = workflow(&format!("{{sequential: true, steps: [{ticket}, {{id: a, set: '${{steps.ok.output.values.tikcet}}'}}]}}"));
+    assert_eq!(load(&misspelt, "x.yaml").unwrap_err()[0].code, "not-in-schema");
+    for schema in ["{ticket: {type: string}}", "{properties: {pin: {writeOnly: true}}}", "{properties: {a: {type: text}}}"] {
+        assert_eq!(load(&workflow(&format!("{{steps: [{}]}}", ask(schema))), "x.yaml").unwrap_err()[0].code, "invalid-schema", "{schema}");
+    }
+}
+
+#[test]
+fn details_of_failures_need_format_6() {
+    let format = |path: &str| {
+        let loaded = plan(&format!("{{steps: [{{id: a, task: {{type: t}}}}], finally: [{{id: b, set: '${{steps.a.{path}}}'}}]}}"));
+        quorus_language::needed_format(&loaded.workflow).map(|needed| needed.format)
+    };
+    assert_eq!((format("error"), format("error.details.status")), (None, Some(6)));
+}

@@ -13,6 +13,7 @@ mod language;
 mod limits;
 mod mistakes;
 mod on_crash;
+mod order;
 mod reading;
 mod reference;
 mod round_trip;

@@ -191,3 +191,31 @@ fn a_misspelt_template_is_an_error_with_its_correction_and_another_gets_the_reme
     assert_eq!(hint(&with_remedy, "elsewhere").unwrap(), "add it");
     assert_eq!(hint(&partial, "elsewhere"), None);
 }
+
+#[test]
+fn a_compensation_uses_a_template() {
+    let undo = "undo: {steps: [{id: one, task: {type: t}, compensate: {task: {type: t}}}, {id: two, needs: [one], use: greet, with: {name: '${input.name}'}}]}";
+    let step = "{id: a, task: {type: t}, compensate: {use: undo, with: {name: '${self.with.name}'}}}";
+    let loaded = plan(&format!(
+        "{{defaults: {{task: {{queue: q}}}}, templates: {{{GREET}, {undo}}}, steps: [{{id: all, for_each: {{in: [1], steps: [{step}]}}}}]}}"
+    ));
+    let ids: Vec<_> = loaded.plan.steps.iter().map(|step| step.id.to_string()).collect();
+    assert_eq!(ids, ["all", "a", "a:compensate", "a:compensate-one", "a:compensate-two", "a:compensate-two-say"]);
+    assert_eq!(loaded.plan.steps[3].kind.task().unwrap().queue, "q");
+    let shipped = plan("{steps: [{id: a, task: {type: t}, compensate: {use: quorus/kubectl-apply, with: {manifest: x}}}]}");
+    assert!(shipped.warnings.is_empty() && shipped.workflow.spec.unwrap().templates.contains_key("quorus/kubectl-apply"));
+    assert!(
+        refusal(&format!("{{templates: {{{GREET}}}, steps: [{{id: a, task: {{type: t}}, compensate: {{use: greet}}}}]}}"))
+            .contains("`name`")
+    );
+    assert!(refusal("{steps: [{id: a, task: {type: t}, compensate: {group: {steps: [{id: b, set: 1}]}}}]}").contains("spec.templates"));
+}
+
+#[test]
+fn an_item_of_a_template_keeps_the_template_of_its_compensation() {
+    let all =
+        "all: {steps: [{id: each, for_each: {in: [1], steps: [{id: a, task: {type: t}, compensate: {use: greet, with: {name: n}}}]}}]}";
+    let loaded = plan(&format!("{{templates: {{{GREET}, {all}}}, steps: [{{id: u, use: all}}]}}"));
+    let (item, problems) = quorus_language::check(&quorus_language::item_workflow(&loaded.workflow, "u-each", "").unwrap().workflow);
+    assert!(item.is_some_and(|item| item.step(&"a:compensate-say".into()).is_some()), "{problems:?}");
+}

@@ -20,6 +20,7 @@ fn entry() -> impl Strategy<Value = JournalEntry> {
         .prop_map(|(kind, texts, [call, after, begin], [repairable, tidies_up], value, failure, [started_at, ended_at])| {
             let [name, mark, undo, signal, sender, child_run_id, child, signal_id] = texts;
             JournalEntry {
+                missed_signals: repairable.then(|| name.clone()).into_iter().collect(),
                 kind,
                 name,
                 call,
@@ -75,6 +76,7 @@ pub(super) fn state() -> impl Strategy<Value = JournalState> {
         .prop_map(|(counts, [bytes, last, round], [repairable, tidies_up, is_tidying], published, (wait, input, children, closing))| {
             let [length, waits, attempt, joined_waits, polled, blocked] = counts;
             JournalState {
+                timed_out: wait.as_ref().map(|wait| (last, wait.entry.clone())),
                 length,
                 waits,
                 bytes,

@@ -125,6 +125,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             restores: event.restores,
         },
         Kind::SignalReceived(event) => EventKind::SignalReceived {
+            with_start: event.with_start,
             name: event.name,
             id: event.id,
             payload: event.payload.map(payload_from_proto),

@@ -130,7 +130,8 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::StepAwaiting { step, step_deadline, restores } => {
             Kind::StepAwaiting(log::StepAwaiting { step: text(step), step_deadline_ms: millis(step_deadline), restores: *restores })
         }
-        EventKind::SignalReceived { name, id, payload, principal } => Kind::SignalReceived(log::SignalReceived {
+        EventKind::SignalReceived { name, id, payload, principal, with_start } => Kind::SignalReceived(log::SignalReceived {
+            with_start: *with_start,
             name: name.clone(),
             id: id.clone(),
             payload: payload.as_ref().map(payload_to_proto),

@@ -42,7 +42,13 @@ fn large_run(uid: RunUid) -> log::RunBatch {
     let payload = Payload { data: text.clone().into(), encoding: String::new() };
     let labels = [("long".to_owned(), text.clone())].into();
     let info = RunInfo { namespace: "ns".into(), run_id: uid.to_string(), uid, labels, input: payload.clone(), ..RunInfo::default() };
-    let signal = EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: Some(payload), principal: Default::default() };
+    let signal = EventKind::SignalReceived {
+        name: "go".into(),
+        id: String::new(),
+        payload: Some(payload),
+        principal: Default::default(),
+        with_start: false,
+    };
     let failure = Some(Failure { message: text, ..Failure::default() });
     let ended = EventKind::RunEnded {
         status: RunStatus::Failed,
@@ -77,8 +83,13 @@ fn open_run(uid: RunUid) -> log::RunBatch {
         schedule_deadline: None,
         step_deadline: None,
     };
-    let signal =
-        EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: Some(payload.clone()), principal: Default::default() };
+    let signal = EventKind::SignalReceived {
+        name: "go".into(),
+        id: String::new(),
+        payload: Some(payload.clone()),
+        principal: Default::default(),
+        with_start: false,
+    };
     let checkpoint = EventKind::StepCheckpointed { step: "b".into(), attempt: 1, checkpoint: payload.clone() };
     decision(uid, 0, vec![EventKind::RunStarted(Box::new(info)), signal, queued("a"), queued("b"), queued("c"), checkpoint])
 }

@@ -86,7 +86,7 @@ fn with_all_rows(uid: RunUid) -> (log::RunBatch, log::DiscardDeadLetter) {
     let (step, status) = ("all[0]".into(), StepStatus::Failed);
     let kinds = [
         EventKind::StepEnded { step, status, output, failure: None, skip: None, handled: true, undo: false, keeps_items: false },
-        EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: None, principal: Default::default() },
+        EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: None, principal: Default::default(), with_start: false },
     ];
     let mut whole = run(uid.0, &uid.to_string(), "", 10, None);
     let events = kinds.map(|kind| encode_event_of(&Event { time: Timestamp(10), kind }, &mut whole.values));

@@ -246,6 +246,7 @@ impl World {
             restores: 0,
             format: self.format.number(),
             last_lines: &|_, _| None,
+            refuses_child: &|_, _| None,
             is_cost: &|_| false,
             policies: &SomeViolations(op.variant.is_multiple_of(5) && self.format >= Format::V4),
             credits: &mut SomeCredits(op.variant),

@@ -118,7 +118,7 @@ impl Row {
         if let Some(bar) = self.bars.last_mut().filter(|bar| bar.to_ms.is_none()) {
             bar.to_ms = Some(at_ms);
             if bar.kind == Kind::Running {
-                bar.kind = if kind == Kind::Succeeded && StepId::from(self.step.as_str()).undoes().is_some() { Kind::Undo } else { kind };
+                bar.kind = if kind == Kind::Succeeded && StepId::from(self.step.as_str()).is_undoing() { Kind::Undo } else { kind };
             }
         }
     }

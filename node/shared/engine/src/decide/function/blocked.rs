@@ -51,9 +51,9 @@ impl<'d> Decider<'_, 'd, '_> {
         Millis(most - splitmix(self.context.seed ^ salt(instance, state.attempt)) % (most / 4))
     }
 
-    /// Ends the pauses of all blocked functions.
-    pub(in crate::decide) fn try_blocked(&mut self) {
-        for instance in self.open_instances() {
+    /// Ends the pauses of the blocked functions among these steps.
+    pub(in crate::decide) fn try_blocked(&mut self, is_wanted: impl Fn(&crate::PlannedStep) -> bool) {
+        for instance in self.open_instances().into_iter().filter(|instance| is_wanted(instance.step)) {
             if self.draft.current(&instance).is_some_and(|state| state.is_blocked() && state.status == StepStatus::BackingOff) {
                 self.queue_function(&instance);
             }

@@ -3,7 +3,7 @@
 //! Invariant: unless the run is terminated, no undo begins while a child run of the function is open.
 
 use crate::{
-    FunctionChange, JournalKind, Millis, PendingEnd, RunStatus, StepStatus,
+    FunctionChange, JournalEntry, JournalKind, Millis, PendingEnd, RunStatus, StepStatus, Suspension,
     decide::{Decider, End, task::schedule::GenerationStart},
     run::{Instance, States},
 };
@@ -30,6 +30,20 @@ impl<'d> Decider<'_, 'd, '_> {
         let pending = PendingEnd { status: end.status, output: end.output.clone(), failure: end.failure.clone(), skip: end.skip };
         self.change_function(instance, FunctionChange::Closing(pending));
         true
+    }
+
+    /// The wait that a function takes up again in place of its success: its last call has timed out, and a signal with a start has
+    /// come since. That signal has found the run open, so no other run would get it.
+    pub(in crate::decide) fn reopened_wait(&self, instance: &Instance<'d>) -> Option<Suspension> {
+        let journal = self.journal_of(instance)?;
+        let (_, entry) = journal.timed_out.as_ref().filter(|_| self.may_go_on(instance))?;
+        let mut unread = entry.missed_signals.iter().flat_map(|name| self.unread(name));
+        unread.any(|key| self.draft.signal(key).is_some_and(|signal| signal.with_start)).then(|| Suspension {
+            journal_length: journal.length.saturating_sub(1),
+            entry: JournalEntry { ended_at: None, missed_signals: Vec::new(), ..entry.clone() },
+            signals: entry.missed_signals.clone(),
+            ..Suspension::default()
+        })
     }
 
     fn has_open_children(&self, instance: &Instance<'d>) -> bool {

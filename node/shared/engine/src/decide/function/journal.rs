@@ -73,7 +73,7 @@ impl<'d> Decider<'_, 'd, '_> {
         if !self.has_newer_functions() && !matches!(entry.kind, JournalKind::Step | JournalKind::Publish) {
             return Some(format!("the entry `{}` needs format 6; upgrade all nodes", entry.name));
         }
-        self.objection_to_child(instance, &entry.child)
+        self.objection_to_child(instance, &entry.child, entry.value.as_ref(), entry.repairable)
     }
 
     /// The entry without the fields that the format lacks.
@@ -81,7 +81,8 @@ impl<'d> Decider<'_, 'd, '_> {
         if self.has_newer_functions() {
             return entry;
         }
-        JournalEntry { begin: 0, child: String::new(), signal_id: String::new(), repairable: false, tidies_up: false, ..entry }
+        let (child, signal_id, missed_signals) = Default::default();
+        JournalEntry { begin: 0, child, signal_id, repairable: false, tidies_up: false, missed_signals, ..entry }
     }
 
     /// Appends an entry that only nodes write.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{FORMAT_OF_JOURNALS, journal};
 use crate::{
-    DEPTH_MAX_DEFAULT, EventKind, Failure, JournalEntry, JournalKind, JournalState, Outcome, SignalKey, StepStatus, Suspension,
+    DEPTH_MAX_DEFAULT, EventKind, Failure, JournalEntry, JournalKind, JournalState, Outcome, Payload, SignalKey, StepStatus, Suspension,
     decide::{Decider, child::Ended, end::End, permanent, reserved, task::schedule::GenerationStart},
     failure_type,
     run::{Instance, States},
@@ -53,7 +53,9 @@ impl<'d> Decider<'_, 'd, '_> {
         } else if has_child == (wait.time.is_some() || !wait.signals.is_empty()) {
             Some("a wait is either for a time and signals, or for a child run".to_owned())
         } else {
-            self.objection_to_signals(&wait.signals).or_else(|| self.objection_to_child(instance, &wait.child))
+            let is_repairable = wait.entry.repairable || journal.repairable;
+            let of_child = || self.objection_to_child(instance, &wait.child, wait.child_input.as_ref(), is_repairable);
+            self.objection_to_signals(&wait.signals).or_else(of_child)
         };
         of_waits.or_else(|| journal::lacks_room(journal, std::slice::from_ref(&wait.entry)))
     }
@@ -67,10 +69,22 @@ impl<'d> Decider<'_, 'd, '_> {
         Some(format!("the workflow knows no signal `{unknown}`; add it to `signals`, {MIGRATE}"))
     }
 
-    /// `workflow` is empty if there is no child.
-    pub(super) fn objection_to_child(&self, instance: &Instance<'d>, workflow: &String) -> Option<String> {
-        (!workflow.is_empty() && !instance.step.kind.task()?.children.contains(workflow))
-            .then(|| format!("the task may not start the workflow `{workflow}`; add it to the task's `children`, {MIGRATE}"))
+    /// `workflow` is empty if there is no child. Other functions than repairable ones get the refusal of a start as its failure.
+    pub(super) fn objection_to_child(
+        &self,
+        instance: &Instance<'d>,
+        workflow: &String,
+        input: Option<&Payload>,
+        is_repairable: bool,
+    ) -> Option<String> {
+        if workflow.is_empty() {
+            return None;
+        }
+        if !instance.step.kind.task()?.children.contains(workflow) {
+            return Some(format!("the task may not start the workflow `{workflow}`; add it to the task's `children`, {MIGRATE}"));
+        }
+        let why = (is_repairable && !self.is_dry_run()).then(|| (self.context.refuses_child)(workflow, input))??;
+        Some(format!("the workflow `{workflow}` can't be started: {why}"))
     }
 
     /// The failure of a child run that would be nested too deeply.
@@ -109,7 +123,8 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         let (attempt, workflow) = (state.attempt, state.suspension().map(|wait| wait.child.clone()).unwrap_or_default());
         if workflow.is_empty() {
-            return self.wake_function(instance, |_| {});
+            let signals = state.suspension().map(|wait| wait.signals.clone()).unwrap_or_default();
+            return self.wake_function(instance, |entry| *entry = entry.timed_out(&signals));
         }
         if let Some(failure) = self.too_deep(&workflow) {
             return self.wake_function(instance, |entry| entry.failure = Some(failure));

@@ -117,7 +117,7 @@ impl<'d> Decider<'_, 'd, '_> {
         };
         let times = several.waits.iter().filter_map(|wait| {
             let since = wait.time.map(|time| time.at(now)).filter(|time| *time <= now)?;
-            Some(Over { since, entry: ended(&wait.entry), signal: None })
+            Some(Over { since, entry: ended(&wait.entry).timed_out(&wait.signals), signal: None })
         });
         let awaited: BTreeSet<u32> = several.children.iter().copied().collect();
         let children = self.draft.current(instance).map_or(&[][..], |state| state.function_children());

@@ -38,6 +38,16 @@ pub(in super::super) fn migrate(
     for (step, violations) in violations {
         decider.record_violations(Some(&step), violations);
     }
+    if decider.draft.head().blocked > 0
+        && decider.draft.head().paused_by.is_none()
+        && decider.draft.head().status == crate::RunStatus::Running
+    {
+        // This decision still has the old plan. So a task that the new one sends elsewhere keeps its pause.
+        let is_queued_alike = |before: &PlannedStep, after: &PlannedStep| {
+            written_route(before) == written_route(after) && !has_other_slots(StepStatus::Queued, before, after)
+        };
+        decider.try_blocked(|before| plan.step(&before.id).is_some_and(|after| is_queued_alike(before, after)));
+    }
     decider.push(EventKind::RunMigrated { version, digest, steps_total: steps_total(plan) });
     Ok(())
 }
@@ -145,7 +155,7 @@ impl Decider<'_, '_, '_> {
 /// that is missing in the new version may exist there under another name, so its dependencies are
 /// included.
 fn freed(from: &Plan, to: &Plan) -> BTreeSet<usize> {
-    let is_derived = |step: &PlannedStep| matches!(step.role, Role::Compensation { .. } | Role::Guard { .. });
+    let is_derived = |step: &PlannedStep| matches!(step.role, Role::Compensation { .. } | Role::Undoing | Role::Guard { .. });
     let mut next = Vec::new();
     for before in from.steps.iter().filter(|step| !is_derived(step)) {
         match to.step(&before.id).filter(|after| parent(from, before) == parent(to, after)) {

@@ -19,8 +19,8 @@ pub(in super::super) fn skip(
     let needs_attention = decider.draft.head().status == RunStatus::NeedsAttention;
     let holds_up = match instance.undoes {
         true => needs_attention && matches!(status, StepStatus::Failed | StepStatus::Cancelled),
-        // No step waits for the steps of `on_attention`.
-        false if instance.step.role == Role::OnAttention => false,
+        // No step waits for the steps of `on_attention`. A compensation that has failed is skipped as a whole.
+        false if matches!(instance.step.role, Role::OnAttention | Role::Undoing) => false,
         false => decider.is_held() && decider.goes_on_alone(&instance),
     };
     let is_part = instance.item.is_some() || matches!(instance.step.role, Role::Guard { .. });

@@ -241,7 +241,7 @@ impl<'d> Decider<'_, 'd, '_> {
     }
 
     fn handling(&self, instance: &Instance<'d>, failure: &Failure) -> Handling {
-        if self.phase(&instance.scope) != Phase::Forward && self.phase(&instance.scope) != Phase::Observing {
+        if !instance.undoes && !matches!(self.phase(&instance.scope), Phase::Forward | Phase::Observing) {
             return Handling::Nothing;
         }
         if instance.item.is_some() {

@@ -28,6 +28,14 @@ impl<'d> Decider<'_, 'd, '_> {
         race.is_some_and(|race| self.winner(&race).is_some())
     }
 
+    /// True for a task that changes nothing, in a race that is won. The race does not wait for its attempt to stop.
+    pub(in crate::decide) fn only_reads_in_vain(&self, step: &Instance<'d>) -> bool {
+        let plan = self.draft.run.plan();
+        let outer = |inner: &Instance<'d>| Instance::of(plan, inner.scope.as_ref()?);
+        let only_reads = step.step.kind.task().is_some_and(|task| task.only_reads && task.builtin != Some(crate::BuiltIn::Gate));
+        only_reads && step.step.compensation.is_none() && std::iter::successors(outer(step), outer).any(|race| self.winner(&race).is_some())
+    }
+
     /// Continues to undo the steps that have lost, the one that ended last first. False if nothing is left.
     pub(super) fn undoes_losers(&mut self, race: &Instance<'d>) -> bool {
         let (plan, scope) = (self.draft.run.plan(), Some(race.id.clone()));

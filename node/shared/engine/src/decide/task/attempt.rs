@@ -46,7 +46,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let outcome = self.earlier_timeout(instance).unwrap_or(outcome);
         let Some((task, state)) = instance.step.kind.task().zip(self.draft.step(&instance.id)) else { return };
         let (attempt, pool) = (state.attempt, state.pool);
-        let outcome = self.blocking(instance, outcome);
+        let outcome = self.named(instance, self.blocking(instance, outcome));
         let (next, outcome) = match self.next(instance, task, state, &outcome) {
             // Code that kills its workers can be repaired, too.
             Next::Fail(failure) if failure.kind == failure_type::PREEMPTION_LIMIT && self.is_repairable(instance) => {

@@ -13,6 +13,7 @@ pub(in crate::decide) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &A
     match decider.live(attempt).map(|(instance, _)| instance) {
         Ok(instance) => {
             let outcome = match outcome {
+                Outcome::Succeeded(_) if let Some(wait) = decider.reopened_wait(&instance) => Outcome::Suspended(Box::new(wait)),
                 Outcome::Succeeded(output) if instance.goes_forward() && !decider.can_keep(output.as_ref()) => {
                     Outcome::Failed(decider.run_too_large("output"))
                 }

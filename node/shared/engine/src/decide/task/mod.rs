@@ -4,6 +4,7 @@ pub(super) mod attempt;
 pub(super) mod backoff;
 pub(super) mod checkpoint;
 pub(super) mod complete;
+mod errors;
 pub(super) mod lease;
 pub(super) mod limit_exceeded;
 mod once;

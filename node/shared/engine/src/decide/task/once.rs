@@ -43,11 +43,15 @@ fn is_result_unknown(step: &PlannedStep, state: &StepState) -> bool {
     }
     let kind = state.failure.as_ref().map_or("", |failure| failure.kind.as_str());
     let was_stopped = state.status == StepStatus::Cancelled;
-    if task.builtin == Some(BuiltIn::Http) {
-        // For a call, `on_crash` is only about a lost node or a restore.
-        return kind == failure_type::HTTP_INTERRUPTED || (was_stopped && (state.preemptions > 0 || state.restores > 0));
-    }
-    was_stopped || kind.starts_with("Quorus") || CUT_OFF.contains(&kind)
+    // For a call, `on_crash` is only about a lost node or a restore.
+    means_unknown(task, kind) || was_stopped && (task.builtin != Some(BuiltIn::Http) || state.preemptions > 0 || state.restores > 0)
+}
+
+/// True if a task with `on_crash: fail` has an unknown result after a failure of this type.
+pub(super) fn means_unknown(task: &PlannedTask, kind: &str) -> bool {
+    let is_http = task.builtin == Some(BuiltIn::Http);
+    task.fail_on_crash
+        && if is_http { kind == failure_type::HTTP_INTERRUPTED } else { kind.starts_with("Quorus") || CUT_OFF.contains(&kind) }
 }
 
 fn is_between_attempts(state: &StepState) -> bool {

@@ -5,6 +5,7 @@ mod child;
 mod command;
 mod containers;
 mod emit;
+mod errors;
 mod gate;
 mod http;
 mod image;
@@ -14,6 +15,7 @@ mod task;
 
 use std::collections::BTreeMap;
 
+pub(crate) use errors::ErrorRule;
 pub use image::{container_cpu, container_memory};
 
 use super::expressions::{Compiler, ExpressionPosition};

@@ -40,6 +40,7 @@ impl Compiler<'_> {
             approvers: approval.approvers.clone(),
             required: approval.required.max(1),
             exclude_starter: approval.exclude_starter,
+            values: approval.values.clone(),
         }
     }
 

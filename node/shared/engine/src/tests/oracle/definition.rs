@@ -56,6 +56,7 @@ fn kind(what: &NodeKind) -> Kind {
             unbuffered: !buffered,
         }),
         NodeKind::Approval { required } => Kind::Approval(ApprovalDefinition {
+            values: None,
             approvers: vec!["managers".to_owned()],
             required: u32::try_from(*required).unwrap(),
             exclude_starter: false,

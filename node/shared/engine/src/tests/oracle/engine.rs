@@ -94,7 +94,7 @@ impl Engine {
         self.signals += 1;
         let id = format!("signal-{}", self.signals);
         let payload = Some(Payload::json(&json!(number)));
-        self.act(&Command::Signal { name: name.to_owned(), id, payload, principal: Principal::default() });
+        self.act(&Command::Signal { name: name.to_owned(), id, payload, principal: Principal::default(), with_start: false });
     }
 
     pub(super) fn tell(&mut self, instance: &str, doing: Option<Activity>, told: Report) {
@@ -160,7 +160,7 @@ impl Engine {
         let heard = self.world.state(step.as_str()).approvals.iter().any(|given| given.principal.subject == subject);
         let principal =
             Principal { subject, roles: vec!["managers".to_owned()], issuer: String::new(), verified: true, ..Principal::default() };
-        let command = Command::Approve { step, approve: yes, principal, reason: String::new() };
+        let command = Command::Approve { values: None, step, approve: yes, principal, reason: String::new() };
         if heard {
             self.world.act(&command).unwrap_err();
         } else {

@@ -27,12 +27,10 @@ impl Compiler {
                 approvers: approval.approvers.clone(),
                 required: approval.required,
                 exclude_starter: approval.exclude_starter,
+                values: self.asked_values(&format!("{path}.approval.input_schema"), approval.input_schema.as_ref()),
             }),
             step::Kind::Gate(gate) => Kind::Gate(self.gate(&format!("{path}.gate"), gate)),
-            step::Kind::Group(group) => {
-                let used = self.origins.uses.get(path).map(|found| found.used.clone());
-                Kind::Group(GroupDefinition { used, ..self.group(&format!("{path}.group"), group) })
-            }
+            step::Kind::Group(group) => self.group_or_use(path, group),
             // Each use has become a group before.
             step::Kind::Use(_) => Kind::Group(GroupDefinition::default()),
             step::Kind::ForEach(each) => Kind::ForEach(self.for_each(&format!("{path}.for_each"), each)),
@@ -50,7 +48,15 @@ impl Compiler {
             compensation::Kind::Http(http) => Kind::Http(self.http(&format!("{path}.http"), http)),
             compensation::Kind::Gate(gate) => Kind::Gate(self.gate(&format!("{path}.gate"), gate)),
             compensation::Kind::Emit(emit) => Kind::Emit(self.emit(&format!("{path}.emit"), emit)),
+            compensation::Kind::Group(group) => self.group_or_use(path, group),
+            // Each use has become a group before.
+            compensation::Kind::Use(_) => Kind::Group(GroupDefinition::default()),
         }
+    }
+
+    fn group_or_use(&mut self, path: &str, group: &v1::GroupStep) -> Kind {
+        let used = self.origins.uses.get(path).map(|found| found.used.clone());
+        Kind::Group(GroupDefinition { used, ..self.group(&format!("{path}.group"), group) })
     }
 
     fn task(&mut self, path: &str, task: &v1::TaskStep) -> TaskDefinition {

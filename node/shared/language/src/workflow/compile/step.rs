@@ -43,6 +43,7 @@ impl Compiler {
             read_only: step.read_only,
             limits: step.limits.clone(),
             output_schema: self.json(&at("output_schema"), step.output_schema.as_ref()),
+            errors: step.errors.iter().map(error_rule).collect(),
         }
     }
 
@@ -72,6 +73,7 @@ impl Compiler {
             heartbeat_timeout: self.millis(&at("heartbeat_timeout"), compensation.heartbeat_timeout.as_ref()),
             labels: compensation.labels.clone(),
             limits: compensation.limits.clone(),
+            errors: compensation.errors.iter().map(error_rule).collect(),
         }
     }
 
@@ -85,6 +87,10 @@ impl Compiler {
             non_retryable: retry.non_retryable.clone(),
         }
     }
+}
+
+fn error_rule(rule: &v1::ErrorRule) -> quorus_engine::ErrorRuleDefinition {
+    quorus_engine::ErrorRuleDefinition { condition: rule.r#if.clone(), failure_type: rule.r#type.clone(), retryable: rule.retryable }
 }
 
 /// In the message, an empty text means that the field is not set.

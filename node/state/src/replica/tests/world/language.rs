@@ -125,10 +125,17 @@ impl World {
                 let id = format!("signal-{}", op.pick % 6);
                 let payload = Some(payload(op.variant.into()));
                 self.on_current(op, |_| {
-                    Some(Command::Signal { name: "go".into(), id: id.clone(), payload: payload.clone(), principal: principal.clone() })
+                    Some(Command::Signal {
+                        name: "go".into(),
+                        id: id.clone(),
+                        payload: payload.clone(),
+                        principal: principal.clone(),
+                        with_start: false,
+                    })
                 });
             }
             26 | 27 => self.on_awaiting(op, |step| Command::Approve {
+                values: None,
                 step,
                 approve: !op.variant.is_multiple_of(4),
                 principal: principal.clone(),
@@ -229,9 +236,13 @@ impl World {
                 let status = RunStatus::Succeeded;
                 Some(Command::ChildEnded { step, child, status, output: None, failure: None, no_return: false, unknown_result: false })
             }),
-            56 => {
-                self.on_awaiting(op, |step| Command::Approve { step, approve: true, principal: principal.clone(), reason: reason.clone() })
-            }
+            56 => self.on_awaiting(op, |step| Command::Approve {
+                values: None,
+                step,
+                approve: true,
+                principal: principal.clone(),
+                reason: reason.clone(),
+            }),
             57 | 58 => {
                 let deadline = self.now;
                 self.on_queued(op, |step, due| {
