@@ -128,6 +128,8 @@ const (
 	startFunction
 	// startVariant also leaves the latest version as it is.
 	startVariant
+	// startRepairable does that for the children of the function, too.
+	startRepairable
 )
 
 func (c *Client) apply(ctx context.Context, definition []byte, mode applyMode) (*Applied, error) {
@@ -135,7 +137,7 @@ func (c *Client) apply(ctx context.Context, definition []byte, mode applyMode) (
 	apply := func(dryRun bool) (*quorusv1.ApplyWorkflowResponse, error) {
 		request := &quorusv1.ApplyWorkflowRequest{
 			Definition: &quorusv1.ApplyWorkflowRequest_Source{Source: source}, Namespace: c.namespace, Principal: c.principal, DryRun: dryRun,
-			ReuseVersion: mode != deploy, KeepLatest: mode == startVariant,
+			ReuseVersion: mode != deploy, KeepLatest: mode >= startVariant,
 		}
 		var reply quorusv1.ApplyWorkflowResponse
 		return &reply, c.withAllMistakes(ctx, source, c.call(ctx, quorusv1.WorkflowService_ApplyWorkflow_FullMethodName, request, &reply))
@@ -290,6 +292,7 @@ type StartSignal struct {
 }
 
 // SignalWithStart signals the run with this id. If no such run is open, it starts one first, in the same decision.
+// The error is [ErrAlreadyExists] if the open run has another workflow.
 func (c *Client) SignalWithStart(ctx context.Context, workflow, runID string, input any, signal StartSignal, options ...StartOption) (*Run, error) {
 	start, err := c.startRequest(workflow, input, options)
 	if err != nil {
@@ -300,11 +303,27 @@ func (c *Client) SignalWithStart(ctx context.Context, workflow, runID string, in
 	if request.Payload, err = c.payload(signal.Value, request.SignalId); err != nil {
 		return nil, err
 	}
+	// A node signals any open run with the id.
+	switch found, err := c.Run(runID).read(ctx, "", ""); {
+	case errors.Is(err, ErrNotFound):
+	case err != nil:
+		return nil, err
+	case found.EndedAt == nil && found.Workflow != workflow:
+		return nil, otherWorkflow(found, workflow, "the signal was not sent")
+	}
 	var reply quorusv1.SignalWithStartRunResponse
 	if err := c.call(ctx, quorusv1.LifecycleService_SignalWithStartRun_FullMethodName, request, &reply); err != nil {
 		return nil, err
 	}
+	if reply.Run.GetWorkflow() != workflow {
+		return nil, otherWorkflow(reply.Run, workflow, "it has begun during this call, and has got the signal")
+	}
 	return &Run{client: c, id: reply.Run.GetRunId(), uid: reply.Run.GetRunUid()}, nil
+}
+
+func otherWorkflow(run *quorusv1.Run, expected, effect string) error {
+	message := fmt.Sprintf("run `%s` belongs to the workflow `%s`, not to `%s`; %s. Use another id", run.GetRunId(), run.GetWorkflow(), expected, effect)
+	return &APIError{Code: codes.AlreadyExists, Reason: "RUN_OF_OTHER_WORKFLOW", Message: message}
 }
 
 func (c *Client) startRequest(workflow string, input any, options []StartOption) (*quorusv1.StartRunRequest, error) {

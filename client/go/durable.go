@@ -43,6 +43,8 @@ type durableState struct {
 	askedToContinue atomic.Bool
 	// onlyReplay is true in a test that executes no step. declaresAll is true if that knows no workflow.
 	onlyReplay, declaresAll bool
+	// signals are those that the workflow lists. Only such a test knows them.
+	signals []string
 }
 
 func (a *attempt) isRepairable() bool {

@@ -7,7 +7,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -36,8 +38,24 @@ func (silentHost) Now() time.Time           { return time.Now() }
 func replay(ctx context.Context, shared tools, recording *journal.Recording) *quorusv1.Failure {
 	shared.keys = recording.Keys
 	a := newAttempt(ctx, recording.Task, silentHost{}, &shared)
-	a.durable.onlyReplay, a.durable.declaresAll = true, !recording.Declared
-	return a.execute().GetBlocked()
+	a.durable.onlyReplay, a.durable.declaresAll, a.durable.signals = true, !recording.Declared, recording.Signals
+	if misfit := a.execute().GetBlocked(); misfit != nil || !recording.Declared {
+		return misfit
+	}
+	var lacks []string
+	for _, child := range a.def.durable.children {
+		if !slices.Contains(a.task.Children, child.name) {
+			lacks = append(lacks, "the child `"+child.name+"`")
+		}
+	}
+	if len(a.def.durable.undo) > 0 && !a.task.HasCompensation {
+		lacks = append(lacks, "a `compensate` for the undo")
+	}
+	if len(lacks) == 0 {
+		return nil
+	}
+	const remedy = "Apply the workflow, and move open runs to that version with `quorus runs migrate`"
+	return &quorusv1.Failure{Type: "InvalidStep", Message: fmt.Sprintf("the run's version of the workflow lacks %s. %s", strings.Join(lacks, " and "), remedy)}
 }
 
 // recording returns nil if the step has not begun.
@@ -52,7 +70,10 @@ func (r *Run) recording(ctx context.Context, step string) (*journal.Recording, e
 			Namespace: run.Namespace, Workflow: run.Workflow, RunId: run.RunId, RunUid: run.RunUid, Step: step,
 			Attempt: state.Attempt + 1, Round: state.Journal.GetRound(),
 		}}
-		if err := errors.Join(pinned.readJournal(ctx, recording, state), r.client.readDeclarations(ctx, run, recording)); err != nil {
+		if err = pinned.readJournal(ctx, recording, state); err == nil && run.EndedAt == nil && state.EndedAt == nil {
+			err = r.client.readDeclarations(ctx, run, recording)
+		}
+		if err != nil {
 			return nil, err
 		}
 		// The input and the journal must be those of one round.
@@ -134,17 +155,28 @@ func (r *Run) readJournal(ctx context.Context, recording *journal.Recording, sta
 	return err
 }
 
-// readDeclarations reads the children and the undo from the version of the workflow that the run has.
+// readDeclarations reads the children, the undo and the signals from the version of the workflow that the run has.
 func (c *Client) readDeclarations(ctx context.Context, run *quorusv1.Run, recording *journal.Recording) error {
 	request := &quorusv1.GetWorkflowRequest{Namespace: run.Namespace, Name: run.Workflow, Version: run.WorkflowVersion}
 	found, err := quorusv1.NewWorkflowServiceClient(c).GetWorkflow(ctx, request)
-	for _, step := range found.GetWorkflow().GetWorkflow().GetSpec().GetSteps() {
-		if step.Id == recording.Task.Step && step.GetTask() != nil {
-			recording.Declared, recording.Task.Children, recording.Task.HasCompensation = true, step.GetTask().Children, step.Compensate != nil
-		}
-	}
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
+	spec, task := found.GetWorkflow().GetWorkflow().GetSpec(), recording.Task
+	steps := slices.Concat(spec.GetSteps(), spec.GetFinally(), spec.GetOnAttention())
+	for _, template := range spec.GetTemplates() {
+		steps = append(steps, template.GetSteps()...)
+	}
+	id := task.Step[strings.LastIndexAny(task.Step, "./")+1:]
+	for len(steps) > 0 {
+		step := steps[0]
+		steps = append(steps[1:], slices.Concat(step.GetGroup().GetSteps(), step.GetForEach().GetSteps(), step.GetRepeat().GetSteps())...)
+		// Steps in different containers may have the same id.
+		if step.Id == id && step.GetTask() != nil {
+			recording.Declared, task.Children = true, append(task.Children, step.GetTask().Children...)
+			task.HasCompensation = task.HasCompensation || step.Compensate != nil
+		}
+	}
+	recording.Signals = slices.Collect(maps.Keys(spec.GetSignals()))
 	return err
 }

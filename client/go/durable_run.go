@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"quorus.invalid/go/internal/conn"
 	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/quorusv1"
@@ -37,9 +39,13 @@ func (c *Client) applyFunction(ctx context.Context, task AnyTask, mode applyMode
 		const remedy = "Give the task another type, or start that workflow by its name"
 		return nil, invalidConfig("the workflow %q was not made of a function, so it is not replaced. %s", d.taskType, remedy)
 	}
+	ofChildren := mode
+	if mode == startVariant {
+		ofChildren = startFunction
+	}
 	for _, child := range d.durable.children {
 		if child.task != nil && !seen[child.task.definition()] {
-			if _, err := c.applyFunction(ctx, child.task, min(mode, startFunction), seen); err != nil {
+			if _, err := c.applyFunction(ctx, child.task, ofChildren, seen); err != nil {
 				return nil, err
 			}
 		}
@@ -47,6 +53,9 @@ func (c *Client) applyFunction(ctx context.Context, task AnyTask, mode applyMode
 	text, err := d.workflow()
 	if err != nil {
 		return nil, invalidConfig("the task %q: %w", d.taskType, err)
+	}
+	if mode == startFunction && d.durable.repairable {
+		mode = startVariant
 	}
 	return c.apply(ctx, text, mode)
 }
@@ -76,6 +85,7 @@ func (r *TaskRun[Out]) Result(ctx context.Context) (output Out, err error) {
 
 // Start starts a run of the task alone. The first start of a client applies its workflow like [Task.Apply], if its key
 // may do that. The run gets the version with this definition. If that is an earlier one, the latest stays as it is.
+// The start of a [Repairable] function never changes the latest version, also not those of its children.
 func (t *Task[In, Out]) Start(ctx context.Context, client *Client, input In, options ...StartOption) (*TaskRun[Out], error) {
 	return t.start(ctx, client, options, func(options []StartOption) (*Run, error) { return client.Start(ctx, t.Type(), input, options...) })
 }
@@ -99,6 +109,10 @@ func (t *Task[In, Out]) start(ctx context.Context, client *Client, options []Sta
 		// A caller may make a variant for each start. The apply reports an error.
 		text, _ := d.workflow()
 		key, mode = string(text), startVariant
+	}
+	// Programs of 0.4.0 deploy their functions by starting them.
+	if d := t.definition(); d != nil && d.durable.repairable {
+		mode = startRepairable
 	}
 	known, isKnown := client.applied.Load(key)
 	version, _ := known.(uint64)
@@ -140,6 +154,10 @@ func (r *Run) AskOnce(ctx context.Context, id, name string, value, target any) e
 	run, err := r.read(ctx, r.uid, "")
 	if err != nil {
 		return err
+	}
+	if run.DataHidden {
+		const remedy = "Use a key with the permission `data`, or send a plain signal"
+		return &APIError{Code: codes.PermissionDenied, Message: "nothing was asked: the caller may not see data of runs. " + remedy}
 	}
 	asked, from, isRepeatable := &Run{client: r.client, id: r.id, uid: run.RunUid}, uint64(1), id != ""
 	if !isRepeatable {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -132,6 +133,10 @@ func wait(ctx context.Context, end *quorusv1.TaskSuspended, signals []string, ta
 		for i := range signals {
 			if _, signals[i], err = durableAttempt(ctx, "a signal", signals[i]); err != nil {
 				return signal, false, err
+			}
+			if known := a.durable.signals; len(known) > 0 && !slices.Contains(known, signals[i]) {
+				const remedy = "Add it, apply the workflow, and use `quorus runs migrate`"
+				return signal, false, a.fail(journal.Invalid("`%s` is not among the `signals` of the run's definition. %s", signals[i], remedy))
 			}
 			if a.durable.repairable && !signalName.MatchString(signals[i]) {
 				request.IfNew = journal.Invalid("%q is no name of a signal: use letters, digits, `.`, `_` and `-`", signals[i])

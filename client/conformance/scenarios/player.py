@@ -58,8 +58,9 @@ class Function:
     """The run of a vector, and what a script can do to it."""
 
     def __init__(self, suite, library, queue, vector):
-        self.suite, self.cluster, self.library, self.queue, self.vector = suite, suite.cluster, library, queue, vector
+        self.suite, self.cluster, self.library, self.queue = suite, suite.cluster, library, queue
         self.run_id = suite.name(f"{library.name}-function")
+        self.vector = vector = json.loads(json.dumps(vector).replace('"LATE"', f'"{self.run_id}-late"'))
         self.folder = suite.folder / self.run_id
         self.folder.mkdir()
         self.notes = self.folder / "notes"
@@ -113,6 +114,9 @@ class Function:
                 until(f"`{command}` shows {texts}", lambda: holds("message", texts, self.cluster.quorus(*arguments)))
             case {"runs": command}:
                 self.cluster.quorus("runs", *command.split(), self.run_id)
+            case {"apply": child}:
+                text = self.suite.definition(child, [{"id": "double", "set": "${input * 2}"}], "${steps.double.output}")
+                self.cluster.call("WorkflowService/ApplyWorkflow", workflow=json.loads(text))
             case {"migrate": changes}:
                 self.apply(changes)
                 self.cluster.quorus("runs", "migrate", self.run_id)

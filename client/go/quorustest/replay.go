@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -32,8 +33,9 @@ func (e *ReplayError) Error() string {
 // Replay feeds the input and the journal of a run's step to the function of task. An empty step means "main".
 // It ends at the first call that has no entry, so it executes no step, and does not change the run.
 //
-// The error is a [ReplayError] if the code does not fit. The client of run needs a key that may see the data of runs,
-// and the keys of encrypted values. The function gets no secrets, and not its real idempotency key.
+// The error is a [ReplayError] if the code does not fit, or if an open run's version of the workflow lacks a child or
+// the undo of the task. The client of run needs a key that may see the data of runs, and the keys of encrypted values.
+// The function gets no secrets, and not its real idempotency key.
 func Replay(ctx context.Context, task quorus.AnyTask, run *quorus.Run, step string) error {
 	recording, err := journal.RecordingOf(ctx, run, cmp.Or(step, "main"))
 	if err != nil {
@@ -46,10 +48,11 @@ func Replay(ctx context.Context, task quorus.AnyTask, run *quorus.Run, step stri
 }
 
 // ReplayOpen calls [Replay] for each open run that a filter selects, and returns their number and all errors.
-// An empty filter selects the runs of the task alone.
+// An empty filter selects the runs of the task alone. If it selects none, its workflow must exist in the client's namespace.
 func ReplayOpen(ctx context.Context, task quorus.AnyTask, client *quorus.Client, filter, step string) (count int, err error) {
 	var problems []error
-	for run, err := range client.Runs(ctx, "status=open "+cmp.Or(filter, "workflow="+task.Type())) {
+	filter = cmp.Or(filter, "workflow="+task.Type())
+	for run, err := range client.Runs(ctx, "status=open "+filter) {
 		if err == nil {
 			count, err = count+1, Replay(ctx, task, client.Run(run.ID), step)
 		}
@@ -57,7 +60,42 @@ func ReplayOpen(ctx context.Context, task quorus.AnyTask, client *quorus.Client,
 			break
 		}
 	}
+	if len(problems) == 0 {
+		return 0, checkWorkflows(ctx, client, filter)
+	}
 	return count, errors.Join(problems...)
+}
+
+var workflowTerm = regexp.MustCompile(`^workflow=([\w.,-]+)$`)
+
+// checkWorkflows fails if a filter can select no run, because of a wrong name or namespace.
+func checkWorkflows(ctx context.Context, client *quorus.Client, filter string) error {
+	workflows, namespace := quorusv1.NewWorkflowServiceClient(client), client.Namespace()
+	lacks := func(what string) error {
+		const remedy = "Check the namespace, and give a filter with the workflows that use the function"
+		return fmt.Errorf("%w: nothing to replay: the namespace `%s` has no %s. %s", quorus.ErrInvalidConfig, namespace, what, remedy)
+	}
+	var names []string
+	for term := range strings.FieldsSeq(filter) {
+		if found := workflowTerm.FindStringSubmatch(term); found != nil {
+			names = append(names, strings.Split(found[1], ",")...)
+		}
+	}
+	for _, name := range names {
+		if _, err := workflows.GetWorkflow(ctx, &quorusv1.GetWorkflowRequest{Namespace: namespace, Name: name}); errors.Is(err, quorus.ErrNotFound) {
+			return lacks("workflow `" + name + "`")
+		} else if err != nil {
+			return err
+		}
+	}
+	if len(names) > 0 {
+		return nil
+	}
+	page, err := workflows.ListWorkflows(ctx, &quorusv1.ListWorkflowsRequest{Namespace: namespace, PageSize: 1})
+	if err == nil && len(page.Workflows) == 0 {
+		return lacks("workflows")
+	}
+	return err
 }
 
 // ReplayFile is [Replay] for the output of `quorus runs journal RUN -o json`. That has no definition,

@@ -15,6 +15,8 @@ import quorus
 from quorus._worker.attempt import Attempt
 from quorus.testing import replay
 
+HISTORY = "RunService/GetRunHistory"
+
 
 def saved(cluster, run, file):
     command = [Path(os.environ["QUORUS_PROGRAMS"]) / "quorus", "runs", "journal", run.id, "-o", "json"]
@@ -69,6 +71,43 @@ def test_a_replay_names_what_it_lacks(tmp_path):
     file.write_text("[]")
     with pytest.raises(quorus.ConfigError, match="runs journal"):
         replay(lambda: None, file)
+
+
+def test_a_replay_of_no_runs_needs_their_workflow(quorus_cluster, make_worker, client, name):
+    function = make_worker().task(name)(lambda: None)
+    with pytest.raises(quorus.ConfigError, match=f"no workflow '{name}'"):
+        replay(function, client)
+    client.apply(function)
+    assert replay(function, client) == replay(function, client, filter=f"workflow={name}-* status=open") == 0
+    with pytest.raises(quorus.ConfigError, match="no workflow 'misspelt'"):
+        replay(function, client, filter=f"workflow={name},misspelt")
+    with quorus_cluster.client(namespace="misspelt") as other, pytest.raises(quorus.ConfigError, match="no workflows"):
+        replay(function, other, filter="status=open")
+
+
+def test_a_replay_finds_the_definition_of_a_step_in_a_container(make_worker, worker, client, name):
+    def listen(ctx):
+        ctx.receive("go")
+
+    workflow = quorus.Workflow(name)
+    workflow.for_each("each", [1]).step("inner", worker.task(name)(listen))
+    client.apply(workflow)
+    with worker:
+        run = client.start(workflow)
+        until(lambda: any(event.outcome == "suspended" for event in client.call(HISTORY, run_id=run.id).events))
+    assert replay(listen, run, step="each[0].inner") == 1
+    with pytest.raises(AssertionError, match="lacks the child `ship`"):
+        replay(make_worker().task(name, children=["ship"])(listen), run, step="each[0].inner")
+    run.terminate()
+
+
+def test_the_start_of_a_repairable_function_deploys_no_child(make_worker, client, name):
+    def child(**fields):
+        return make_worker().task(f"{name}-child", **fields)(lambda: None)
+
+    deployed = client.apply(child(timeout="1h"))
+    client.start(make_worker().task(name, repairable=True, children=[child()])(lambda: None)).terminate()
+    assert client.call("WorkflowService/GetWorkflow", name=deployed.name).workflow.digest == deployed.digest
 
 
 def test_a_replay_masks_what_was_encrypted(tmp_path):

@@ -97,11 +97,11 @@ class Code:
             case {"publish": name}:
                 await ctx.publish(name, call.get("value"))
             case {"child": workflow}:
-                return await self._output(ctx.child(workflow, call.get("input")))
+                return await self._output(ctx.child(workflow, call.get("input")), call)
             case {"start": workflow, "as": handle}:
                 self._handles[handle] = ctx.start_child(workflow, call.get("input"))
             case {"join": handle}:
-                return await self._output(self._handles[handle])
+                return await self._output(self._handles[handle], call)
             case {"cancel": handle}:
                 self._handles[handle].cancel()
             case {"patched": name}:
@@ -169,10 +169,12 @@ class Code:
             await ctx.reply(signal, {"got": signal.value})
         return {"name": signal.name, "value": signal.value}
 
-    async def _output(self, child: Awaitable[Any]) -> Any:
+    async def _output(self, child: Awaitable[Any], call: Call) -> Any:
         try:
             return await child
         except quorus.ChildFailed as error:
+            if call.get("uncaught"):
+                raise
             return {"failed": error.type}
 
     async def _race(self, calls: Sequence[Call]) -> dict[str, Any]:

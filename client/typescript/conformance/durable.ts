@@ -40,9 +40,9 @@ type Call =
   | Step
   | Receive
   | { wait: number }
-  | { child: string; input?: unknown; undo?: boolean }
+  | { child: string; input?: unknown; undo?: boolean; uncaught?: boolean }
   | { start: string; input?: unknown; undo?: boolean; as: string }
-  | { join: string }
+  | { join: string; uncaught?: boolean }
   | { cancel: string }
   | { publish: string; value?: unknown }
   | { patched: string; then: Call[]; else: Call[] }
@@ -73,9 +73,9 @@ function bug(): never {
   throw new TypeError("a planted mistake");
 }
 
-function outputOf(child: Promise<unknown>): Promise<unknown> {
+function outputOf(child: Promise<unknown>, call: { uncaught?: boolean }): Promise<unknown> {
   return child.catch((error: unknown) => {
-    if (error instanceof ChildFailed) return { failed: error.type };
+    if (error instanceof ChildFailed && !call.uncaught) return { failed: error.type };
     throw error;
   });
 }
@@ -100,8 +100,8 @@ class Branch {
     const options = { undo: "undo" in call && call.undo ? release : undefined };
     if ("step" in call) return await this.#step(call);
     if ("receive" in call) return await this.#receive(call);
-    if ("child" in call) return await this.#child(call.child, call.input, options);
-    if ("join" in call) return await this.#unlessLost(outputOf(handles.get(call.join)!));
+    if ("child" in call) return await this.#child(call, options);
+    if ("join" in call) return await this.#unlessLost(outputOf(handles.get(call.join)!, call));
     if ("patched" in call) return await this.makeAll(ctx.patched(call.patched) ? call.then : call.else);
     if ("all" in call) return await Promise.all(call.all.map((one) => this.#begin(one)));
     if ("race" in call) return await this.#race(call.race);
@@ -152,11 +152,12 @@ class Branch {
     return this.ends.length > 0 ? Promise.race([wait, ...this.ends]) : wait;
   }
 
-  async #child(name: string, input: unknown, options: { undo?: typeof release }): Promise<unknown> {
-    if (this.ends.length === 0) return await outputOf(this.ctx.child(name, input, options));
+  async #child(call: Extract<Call, { child: string }>, options: { undo?: typeof release }): Promise<unknown> {
+    const { child: name, input } = call;
+    if (this.ends.length === 0) return await outputOf(this.ctx.child(name, input, options), call);
     const handle = this.ctx.startChild(name, input, options);
     try {
-      return await this.#unlessLost(outputOf(handle));
+      return await this.#unlessLost(outputOf(handle, call));
     } finally {
       handle.cancel();
     }

@@ -75,6 +75,11 @@ export class ApiError extends QuorusError {
   }
 }
 
+/** @internal For `catch`: gives `undefined` for what does not exist. */
+export function unlessNotFound(error: unknown): undefined {
+  if (!(error instanceof ApiError && error.code === "NOT_FOUND")) throw error;
+}
+
 /** No node answered in time. The call may have taken effect all the same. */
 export class UnavailableError extends QuorusError {
   override name = "UnavailableError";

@@ -35,6 +35,11 @@ func keepsVersions(t *testing.T, cluster *quorustest.Cluster) {
 	if latest.Workflow.Digest != deployed.Digest {
 		t.Error("a start has changed the latest version")
 	}
+	child := define(quorus.WithChildWorkflows("older"))
+	parent := quorus.NewTask("versions-parent", func(context.Context, any) (any, error) { return nil, nil }, quorus.Repairable(), quorus.WithChildren(child))
+	if versionOf(parent); must(newer.Apply(ctx, cluster.Client(t))).Changed {
+		t.Error("the start of a repairable function has deployed its child")
+	}
 }
 
 func replaysJournals(t *testing.T, cluster *quorustest.Cluster) {
@@ -56,6 +61,12 @@ func replaysJournals(t *testing.T, cluster *quorustest.Cluster) {
 	deployed := define("pack ", "go", unchanged)
 	cluster.Worker(t, deployed, echo)
 	client := cluster.Client(t)
+	if _, err := quorustest.ReplayOpen(ctx, deployed, client, "", ""); !strings.Contains(fmt.Sprint(err), "has no workflow `replayed`") {
+		t.Errorf("got %v", err)
+	}
+	must(deployed.Apply(ctx, client))
+	must(quorustest.ReplayOpen(ctx, deployed, client, "", ""))
+	must(quorustest.ReplayOpen(ctx, deployed, client, "workflow=replay*", ""))
 	run := must(deployed.Start(ctx, client, "tea"))
 	for event, err := range run.Watch(ctx) {
 		if must(event, err).Proto.Signal == "go" {

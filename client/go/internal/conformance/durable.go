@@ -41,7 +41,7 @@ type durableInput struct {
 // A durableCall has the fields of all calls.
 type durableCall struct {
 	Step, Until, Child, Start, As, Join, Cancel, Publish, Patched, Raise, Log, Hold string
-	Undo, Once, Key, Bug, Integer, Note                                             bool
+	Undo, Once, Key, Bug, Integer, Note, Uncaught                                   bool
 	AddUndo                                                                         bool `json:"add_undo"`
 	Bytes, Fails                                                                    int
 	Wait, MS, Continue, Repeat                                                      *int
@@ -145,11 +145,11 @@ func (b branch) make(ctx context.Context, call quorus.Value) (any, error) {
 	case c.Receive != nil:
 		return b.receive(ctx, c)
 	case c.Child != "":
-		return childResult(quorus.Child(ctx, c.Child, c.Input, undo...))
+		return c.childResult(quorus.Child(ctx, c.Child, c.Input, undo...))
 	case c.Start != "":
 		b.handles.Store(c.As, quorus.StartChild(ctx, c.Start, c.Input, undo...))
 	case c.Join != "":
-		return childResult(b.handle(c.Join).Wait(ctx))
+		return c.childResult(b.handle(c.Join).Wait(ctx))
 	case c.Cancel != "":
 		return nil, b.handle(c.Cancel).Cancel(ctx)
 	case c.Publish != "":
@@ -199,8 +199,8 @@ func (b branch) handle(name string) *quorus.Future[any] {
 	return handle.(*quorus.Future[any])
 }
 
-func childResult(output any, err error) (any, error) {
-	if failed, ok := errors.AsType[*quorus.ChildError](err); ok {
+func (c durableCall) childResult(output any, err error) (any, error) {
+	if failed, ok := errors.AsType[*quorus.ChildError](err); ok && !c.Uncaught {
 		return map[string]string{"failed": failed.Type}, nil
 	}
 	return output, err

@@ -190,19 +190,14 @@ type Journal struct {
 
 // New returns the journal of an attempt.
 func New(config Config) *Journal {
-	count, ranks := len(config.Entries), 0
-	for _, entry := range config.Entries {
-		if endsCall(entry) {
-			ranks++
-		}
-	}
+	count, replay := len(config.Entries), newReplay(config.Entries)
 	return &Journal{
-		ranks:    ranks,
+		ranks:    replay.ranks,
 		config:   config,
 		over:     make(chan struct{}),
 		left:     make(chan struct{}),
 		branches: map[goroutineID]*Branch{},
-		replay:   newReplay(config.Entries),
+		replay:   replay,
 		older:    append([]OlderStep(nil), config.Older...),
 		entries:  config.Entries[:count:count],
 		acked:    count,

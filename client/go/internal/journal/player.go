@@ -42,14 +42,22 @@ type Recording struct {
 	Task *quorusv1.Task
 	// Keys may be nil.
 	Keys *crypt.Keys
-	// Declared is false if the workflow is unknown. Then all children and undos count as declared.
+	// Declared is false if the workflow is unknown, or the function has ended. Then all children and undos count as declared.
 	Declared bool
+	// Signals are those that the workflow lists.
+	Signals []string
 }
 
 // AddOpenWait takes the fields of the event with the suspension. The code must get to that wait, which has no entry yet.
 func (r *Recording) AddOpenWait(wait *Entry, signals string) {
 	isBegin := func(e *Entry) bool { return e.Kind == kindBegin && callKey(e) == callKey(wait) }
-	if wait.GetCall() == 0 || slices.ContainsFunc(r.Task.Journal, isBegin) {
+	sinceRetry := r.Task.Journal
+	for i, entry := range r.Task.Journal {
+		if entry.Kind == kindRetry {
+			sinceRetry = r.Task.Journal[i:]
+		}
+	}
+	if wait.GetCall() == 0 || slices.ContainsFunc(sinceRetry, isBegin) {
 		return
 	}
 	// The event has the signals of all open waits, and the name of a call may be cut.

@@ -22,6 +22,8 @@ type replay struct {
 	replies map[identity]bool
 
 	ends []*end
+	// ranks is the highest rank among them.
+	ranks int
 	// first is the index in ends of the first one that was not handed over.
 	first  int
 	handed int
@@ -95,12 +97,31 @@ func newReplay(entries []*Entry) replay {
 	return r
 }
 
+// voidEnds returns the indexes of the failures of child runs that no call has followed before a RETRY.
+func voidEnds(entries []*Entry) map[int]bool {
+	void, got := map[int]bool{}, 0
+	var ends []int
+	for i, entry := range entries {
+		if got = max(got, int(entry.After)); endsCall(entry) {
+			ends = append(ends, i)
+		} else if entry.Kind == kindRetry && got < len(ends) {
+			for _, last := range ends[got:] {
+				void[last] = entries[last].Kind == kindWait && entries[last].Failure != nil
+			}
+			ends = slices.DeleteFunc(ends, func(i int) bool { return void[i] })
+		}
+	}
+	return void
+}
+
 // read joins the entries of each call.
 func (r *replay) read(entries []*Entry) (records []*record) {
 	begun, children, rank := map[uint32]*record{}, map[string]*record{}, 0
+	void := voidEnds(entries)
 	for i, entry := range entries {
 		rec := begun[entry.Begin]
 		switch {
+		case void[i]:
 		case entry.Kind == kindBegin:
 			rec = &record{Entry: entry, index: i}
 			records, begun[uint32(i+1)] = append(records, rec), rec
@@ -128,6 +149,7 @@ func (r *replay) read(entries []*Entry) (records []*record) {
 				records = append(records, rec)
 			}
 			rank++
+			r.ranks = rank
 			e := &end{Entry: entry, record: rec, index: i, rank: rank}
 			r.ends, rec.ends = append(r.ends, e), append(rec.ends, e)
 		}

@@ -4,8 +4,8 @@ import { call } from "../connection/call.js";
 import { Nodes } from "../connection/nodes.js";
 import { type ConnectionOptions, resolveSettings } from "../connection/settings.js";
 import { Encryption } from "../encryption.js";
-import { ApiError, ConfigurationError, QuorusError, type Violation } from "../errors.js";
-import { RunSchema } from "../gen/quorus/v1/common_pb.js";
+import { ApiError, ConfigurationError, QuorusError, unlessNotFound, type Violation } from "../errors.js";
+import { type Run as RunMessage, RunSchema } from "../gen/quorus/v1/common_pb.js";
 import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
 import { ConflictPolicy, ReusePolicy, RunService } from "../gen/quorus/v1/run_pb.js";
 import { TriggerService } from "../gen/quorus/v1/trigger_pb.js";
@@ -15,6 +15,7 @@ import { activeTrace } from "../tracing.js";
 import { isCopy, isTask, nameOfChild, type Task } from "../worker/task.js";
 import { Trigger } from "../workflow/trigger.js";
 import { Workflow, workflowOf } from "../workflow/workflow.js";
+import { checkWorkflows } from "./recording.js";
 import { RunHandle } from "./run-handle.js";
 import { type CallOptions, Session } from "./session.js";
 import type { Run } from "./views.js";
@@ -66,6 +67,8 @@ type AnyWorkflow = Pick<Workflow, "name" | "toDefinition">;
 /** How a start applies a function. An explicit `apply` sets neither field. */
 interface ApplyOptions extends CallOptions {
   readonly reuseVersion?: boolean;
+  /** For the function and all its children. */
+  readonly keepsAllLatest?: boolean;
   readonly keepLatest?: boolean;
 }
 
@@ -143,14 +146,14 @@ export class Client implements Disposable {
       if (typeof child !== "string" && !seen.has(child))
         await this.#applyAll(child, seen, { ...options, keepLatest: false });
     }
-    return this.#applyOne(workflow, options);
+    // Programs of 0.4.0 deploy their functions by starting them.
+    const isKept = options.keepsAllLatest || (options.reuseVersion && isTask(given) && given.repairable);
+    return this.#applyOne(workflow, isKept ? { ...options, keepLatest: true } : options);
   }
 
   async #checkIsFunction(name: string, options: CallOptions): Promise<void> {
     const request = { namespace: this.#session.namespace, name };
-    const found = await this.#session.call(WorkflowService.method.getWorkflow, request, options).catch((error) => {
-      if (!(error instanceof ApiError && error.code === "NOT_FOUND")) throw error;
-    });
+    const found = await this.#session.call(WorkflowService.method.getWorkflow, request, options).catch(unlessNotFound);
     if (!found || found.workflow?.workflow?.metadata?.labels.function === name) return;
     const remedy = "Give the task another type, or start that workflow by its name";
     throw new ConfigurationError(
@@ -227,7 +230,7 @@ export class Client implements Disposable {
     return new RunHandle(session, run.runId, run.runUid);
   }
 
-  /** Signals the run with this id. Starts it first, in the same step, unless it is open. */
+  /** Signals the run with this id. Starts it first, in the same step, unless it is open. Its workflow must be this one. */
   signalWithStart<Input, Output>(
     workflow: Workflow<Input, Output>,
     input: NoInfer<Input>,
@@ -252,18 +255,22 @@ export class Client implements Disposable {
     const start = await this.#startRequest(what, input, options);
     const signalId = options.signalId || start.requestId;
     const request = { start, name: options.name, signalId, payload: session.payload(options.value, signalId) };
+    // A node signals any open run with the id.
+    const { namespace, runId, workflow } = start;
+    const found = await session.call(RunService.method.getRun, { namespace, runId }, options).catch(unlessNotFound);
+    if (found?.run && !found.run.endedAt) checkWorkflowOf(found.run, workflow, "the signal was not sent");
     const { run } = await session.call(LifecycleService.method.signalWithStartRun, request, options);
     if (!run) throw new QuorusError("the node's answer has no run");
+    checkWorkflowOf(run, workflow, "it has begun during this call, and has got the signal");
     return new RunHandle(session, run.runId, run.runUid);
   }
 
   async #versionOf(task: Task<never>, options: CallOptions): Promise<number> {
+    const flags = { reuseVersion: true, keepLatest: isCopy(task), keepsAllLatest: task.repairable === true };
     const apply = () =>
-      this.#applyAll(task, new Set(), { ...options, reuseVersion: true, keepLatest: isCopy(task) }).catch(
-        (error: unknown) => {
-          if (!(error instanceof ApiError && error.code === "PERMISSION_DENIED")) throw error;
-        },
-      );
+      this.#applyAll(task, new Set(), { ...options, ...flags }).catch((error: unknown) => {
+        if (!(error instanceof ApiError && error.code === "PERMISSION_DENIED")) throw error;
+      });
     const version = this.#versions.get(task) ?? (await apply())?.version ?? 0;
     this.#versions.set(task, version);
     return version;
@@ -330,6 +337,11 @@ export class Client implements Disposable {
     return call<I, O>(this.#session.nodes, method, request, { ...this.#session.limits(options), idempotent });
   }
 
+  /** @internal What `replay` needs. */
+  checkWorkflows(filter: string): Promise<void> {
+    return checkWorkflows(this.#session, filter);
+  }
+
   /** Closes the connections. Calls and watches that have not ended fail. */
   close(): void {
     this.#session.nodes.close(new QuorusError("the client is closed"));
@@ -338,6 +350,12 @@ export class Client implements Disposable {
   [Symbol.dispose](): void {
     this.close();
   }
+}
+
+function checkWorkflowOf({ runId, workflow }: RunMessage, expected: string, effect: string): void {
+  if (workflow === expected) return;
+  const cause = `run \`${runId}\` belongs to the workflow \`${workflow}\`, not to \`${expected}\``;
+  throw new ApiError("ALREADY_EXISTS", `${cause}; ${effect}. Use another id`, { reason: "RUN_OF_OTHER_WORKFLOW" });
 }
 
 /** Nodes read JSON as YAML, which refuses or converts some characters that JSON leaves as they are. */

@@ -186,7 +186,11 @@ export class RunHandle<Output = unknown> {
     options: CallOptions & { id?: string } = {},
   ): Promise<Reply> {
     const signalId = options.id || randomUUID();
-    const { runUid, sequence } = await this.#read(this.uid, "", options);
+    const { runUid, sequence, dataHidden } = await this.#read(this.uid, "", options);
+    if (dataHidden) {
+      const remedy = "Use a key with the permission `data`, or send a plain signal";
+      throw new ApiError("PERMISSION_DENIED", `nothing was asked: the caller may not see data of runs. ${remedy}`);
+    }
     await this.signal(name, value, { ...options, signalId }).catch((error: unknown) => {
       // A run that has ended may have replied to this id.
       if (!(options.id && error instanceof ApiError && error.code === "FAILED_PRECONDITION")) throw error;

@@ -228,6 +228,11 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
         if (signals.length === 0 || signals.length > SIGNALS_MAX) {
           throw invalidStep(`ctx.receive has ${signals.length} names, expected 1 to ${SIGNALS_MAX}`);
         }
+        const unknown = signals.find((name) => attempt.lacksSignal(name));
+        if (unknown) {
+          const remedy = "Add it, apply the workflow, and use `quorus runs migrate`";
+          throw invalidStep(`\`${unknown}\` is not among the \`signals\` of the run's definition. ${remedy}`);
+        }
         const isOptions = typeof given === "object" && !(given instanceof Date);
         const { timeout, schema }: ReceiveOptions = isOptions ? given : { timeout: given };
         return receive(signals, timeout === undefined ? {} : endOf(timeout), schema);

@@ -30,17 +30,25 @@ export class Log {
     this.#recorder = recorder;
     this.#onAppended = onAppended;
     const unended = new Map<number | undefined, Entry>();
+    let got = 0;
     for (const entry of entries) {
       const position = this.add(entry);
+      got = Math.max(got, entry.after);
+      if (entry.kind === "retry") this.#voidFailedChildren(got);
       if (entry.kind === "begin") unended.set(position, { ...entry, begin: position });
       else if (entry.kind === "retry") unended.clear();
       else if (entry.kind === "stop") this.stopAfter ??= this.ends.length;
       else if (endsCall(entry)) unended.delete(entry.begin);
     }
     this.calls = [...this.ends, ...unended.values()];
-    this.newFrom = this.ends.length - Math.max(lastWake(entries) - 1, 0);
+    this.newFrom = this.ends.length - Math.max(lastWake(entries, this.ends.length) - 1, 0);
     this.acknowledged = this.all.length;
     this.acknowledgedEnds = this.ends.length;
+  }
+
+  /** Drops the failures of child runs that no call has followed. `got` ends came before the last call. */
+  #voidFailedChildren(got: number): void {
+    this.ends.push(...this.ends.splice(got).filter(({ kind, failure }) => kind !== "wait" || !failure));
   }
 
   get isAcknowledged(): boolean {
@@ -100,10 +108,9 @@ export class Log {
 }
 
 /** How many of the last entries a node has appended at once. They have the same time, and a signal comes alone. */
-function lastWake(entries: readonly Entry[]): number {
+function lastWake(entries: readonly Entry[], ends: number): number {
   const last = entries.at(-1);
   const isOfWake = ({ kind, signal, endedMs }: Entry) => kind === "wait" && !signal && endedMs === last?.endedMs;
-  const ends = entries.filter(endsCall).length;
   let [count, after] = [0, 0];
   for (const entry of entries.toReversed()) {
     after = Math.max(after, entry.after);

@@ -11,7 +11,7 @@ import { encode } from "../payload.js";
 import { secretsIn } from "../secrets/secrets.js";
 import { Attempt, type Host } from "../worker/attempt.js";
 import { execute } from "../worker/execute.js";
-import type { Task } from "../worker/task.js";
+import { nameOfChild, type Task } from "../worker/task.js";
 import { assignmentFor, toolsFor } from "./memory.js";
 
 /** Where {@link replay} finds journals. `step` is needed if a run has several functions. */
@@ -46,7 +46,9 @@ export class ReplayError extends QuorusError {
  * Runs a function against recorded journals, up to their last entries. It executes no step, and changes no run.
  *
  * @returns how many journals it has replayed.
- * @throws {ReplayError} if a worker with this code would block or fail at one of them.
+ * @throws {ReplayError} if a worker with this code would block or fail at one of them, or if an open run's version of
+ * the workflow lacks a child or the undo of the function.
+ * @throws {ConfigurationError} if the filter selects no run, and its workflow does not exist in the client's namespace.
  * @example
  * await replay(checkout, { client: new Client() });
  */
@@ -54,7 +56,7 @@ export async function replay<Input>(task: Task<Input>, source: ReplaySource<NoIn
   const misfits: Misfit[] = [];
   let count = 0;
   for await (const recording of recordingsOf(task.type, source)) {
-    const misfit = await misfitOf(task as Task<never>, recording);
+    const misfit = (await misfitOf(task as Task<never>, recording)) ?? lackOf(task as Task<never>, recording);
     if (misfit) misfits.push(misfit);
     count++;
   }
@@ -69,12 +71,27 @@ async function* recordingsOf(type: string, source: ReplaySource): AsyncGenerator
     yield await source.client.run(source.runId).recording(source.step);
   } else {
     const { client, filter = `workflow=${type} status=open`, step } = source;
-    for await (const { runId, runUid } of client.listRuns(filter))
+    let isEmpty = true;
+    for await (const { runId, runUid } of client.listRuns(filter)) {
+      isEmpty = false;
       yield await client.run(runId).recording(step, runUid);
+    }
+    if (isEmpty) await client.checkWorkflows(filter);
   }
 }
 
-async function misfitOf(task: Task<never>, { encryption, ...recording }: Recording): Promise<Misfit | undefined> {
+function lackOf({ children = [], undo }: Task<never>, { runId, definition }: Recording): Misfit | undefined {
+  if (!definition) return undefined;
+  const unknown = children.map(nameOfChild).filter((name) => !definition.children.includes(name));
+  const lacks = unknown.map((name) => `the child \`${name}\``);
+  if (undo && !definition.hasUndo) lacks.push("a `compensate` for the undo");
+  const remedy = "Apply the workflow, and move open runs to that version with `quorus runs migrate`";
+  const message = `the run's version of the workflow lacks ${lacks.join(" and ")}. ${remedy}`;
+  return lacks.length > 0 ? { runId, type: "InvalidStep", message } : undefined;
+}
+
+async function misfitOf(task: Task<never>, given: Recording): Promise<Misfit | undefined> {
+  const { encryption, definition, ...recording } = given;
   const { runId, input } = recording;
   // No step runs, so a secret needs only a value that can be masked.
   const secrets = typeof input === "string" ? secretsIn(input) : [];
@@ -83,6 +100,7 @@ async function misfitOf(task: Task<never>, { encryption, ...recording }: Recordi
     encryption,
     isStopping: false,
     onlyReplays: true,
+    signals: definition?.signals,
     now: Date.now,
     poll() {},
     report: (report) => report.kind === "checkpoint" && attempt.committed(report.number),

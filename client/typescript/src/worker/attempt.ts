@@ -37,6 +37,8 @@ export interface Host {
   /** True if a node answers polls. */
   readonly answersPolls?: boolean;
   readonly onlyReplays?: boolean;
+  /** In a replay: the signals that the run's workflow lists. */
+  readonly signals?: readonly string[] | undefined;
   now(): number;
   report(report: Report): void;
   /** Handles the notices of the lease thread that wait for the event loop. */
@@ -123,6 +125,12 @@ export class Attempt implements Recorder {
 
   get onlyReplays(): boolean {
     return this.#host.onlyReplays === true;
+  }
+
+  /** Only a replay knows this. Otherwise the node refuses the wait. */
+  lacksSignal(name: string): boolean {
+    const { signals = [] } = this.#host;
+    return signals.length > 0 && !signals.includes(name);
   }
 
   get hasHiddenValues(): boolean {

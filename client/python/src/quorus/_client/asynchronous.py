@@ -97,17 +97,12 @@ class AsyncClient:
 
     async def _apply_built(self, workflow: Workflow, namespace: str, **flags: bool) -> Applied:
         if workflow._function:
-            try:
-                found = await self._session.within(namespace).call("WorkflowService/GetWorkflow", name=workflow.name)
-            except ApiError as error:
-                if error.code != "NOT_FOUND":
-                    raise
-            else:
-                if found.workflow.workflow.metadata.labels.get(FUNCTION_LABEL) != workflow.name:
-                    raise ConfigError(
-                        f"the workflow {workflow.name!r} was not made for a function, so it is not replaced; start it "
-                        "by its name, or give the task another type"
-                    )
+            found = await self._session.within(namespace).find("WorkflowService/GetWorkflow", name=workflow.name)
+            if found and found.workflow.workflow.metadata.labels.get(FUNCTION_LABEL) != workflow.name:
+                raise ConfigError(
+                    f"the workflow {workflow.name!r} was not made for a function, so it is not replaced; start it "
+                    "by its name, or give the task another type"
+                )
         return await self._apply(workflow.to_json(namespace), workflow.name, "default", flags)
 
     async def _apply_for_start(self, workflow: Workflow, namespace: str) -> int | ApiError:
@@ -118,7 +113,9 @@ class AsyncClient:
         if known != texts:
             try:
                 for one in all_of_them:
-                    keep_latest = one is workflow and workflow._has_options()
+                    # Programs of 0.4.0 deploy their functions by starting them.
+                    keep_latest = workflow._is_repairable() or one._is_repairable()
+                    keep_latest |= one is workflow and workflow._has_options()
                     applied = await self._apply_built(one, namespace, reuse_version=True, keep_latest=keep_latest)
             except ApiError as error:
                 if error.code not in ("PERMISSION_DENIED", "FAILED_PRECONDITION"):
@@ -232,7 +229,7 @@ class AsyncClient:
         }
         try:
             if signal:
-                answer = await session.call("LifecycleService/SignalWithStartRun", start=start, **signal)
+                answer = await _signal_with_start(session, start, signal)
             else:
                 answer = await session.call("RunService/StartRun", **start)
         except ApiError as error:
@@ -384,10 +381,12 @@ class AsyncRunHandle:
             raise TimeoutError(f"run {self.id!r} has not replied within {timeout} s, and may still do so") from None
 
     async def _ask(self, name: str, value: object, id: str | None) -> Any:
-        uid, first, is_repeatable = self.uid, 1, bool(id)
-        if not id:
-            run = (await self._session.call("RunService/GetRun", run_id=self.id, run_uid=uid)).run
-            uid, first, id = run.run_uid, run.sequence + 1, str(uuid.uuid4())
+        run = (await self._session.call("RunService/GetRun", run_id=self.id, run_uid=self.uid)).run
+        if run.data_hidden:
+            remedy = "use a key with the permission `data`, or send a plain signal"
+            raise ApiError("PERMISSION_DENIED", f"nothing was asked: the caller may not see data of runs; {remedy}")
+        uid, first, is_repeatable = run.run_uid, 1 if id else run.sequence + 1, bool(id)
+        id = id or str(uuid.uuid4())
         try:
             await self.signal(name, value, signal_id=id)
         except ApiError as error:
@@ -420,6 +419,22 @@ class AsyncRunHandle:
 
     async def _change(self, name: str, /, **fields: Any) -> None:
         await self._session.call(name, run_id=self.id, **fields)
+
+
+async def _signal_with_start(session: Session, start: Mapping[str, Any], signal: Mapping[str, Any]) -> Message:
+    """A node signals any open run with the id, so this looks at its workflow first."""
+
+    def check(run: Message, effect: str) -> None:
+        if run.workflow != start["workflow"]:
+            cause = f"run {run.run_id!r} belongs to the workflow {run.workflow!r}, not to {start['workflow']!r}"
+            raise ApiError("ALREADY_EXISTS", f"{cause}; {effect}. Use another id", reason="RUN_OF_OTHER_WORKFLOW")
+
+    found = await session.find("RunService/GetRun", run_id=start["run_id"])
+    if found and not found.run.HasField("ended_at"):
+        check(found.run, "the signal was not sent")
+    answer = await session.call("LifecycleService/SignalWithStartRun", start=start, **signal)
+    check(answer.run, "it has begun during this call, and has got the signal")
+    return answer
 
 
 def _publishes(event: Message, name: str) -> bool:

@@ -66,6 +66,15 @@ class Session:
                 payload = self.cipher.decrypt(payload)
         return decode(payload, kind)
 
+    async def find(self, name: str, /, **fields: Any) -> Message | None:
+        """Like :meth:`call`, but return ``None`` for what does not exist."""
+        try:
+            return await self.call(name, **fields)
+        except ApiError as error:
+            if error.code != "NOT_FOUND":
+                raise
+            return None
+
     async def get_run(self, run_id: str, uid: str) -> Message:
         """Return a run with all its steps and values."""
         run = (await self.call("RunService/GetRun", run_id=run_id, run_uid=uid)).run

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import AsyncIterator
+import re
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -20,12 +21,22 @@ _WITH_INPUT = ("step_queued", "step_leased")
 
 
 @dataclass
+class Definition:
+    """What the run's version of the workflow allows a function."""
+
+    children: set[str]
+    has_undo: bool
+    signals: list[str]
+
+
+@dataclass
 class Past:
     """The current round of a function. Its values may be encrypted.
 
     Attributes:
         fields: Those of its ``Task`` that are known.
         waiting: The event of its suspension, while it sleeps.
+        definition: ``None`` if it is unknown, or if the function has ended.
     """
 
     run_id: str
@@ -34,6 +45,7 @@ class Past:
     checkpoint: Payload | None = None
     fields: dict[str, Any] = field(default_factory=dict)
     waiting: Message | None = None
+    definition: Definition | None = None
 
 
 async def past_of(session: Session, run_id: str, uid: str, step: str) -> Past | None:
@@ -71,7 +83,40 @@ async def past_of(session: Session, run_id: str, uid: str, step: str) -> Past | 
         return None
     await session.fetch([given.payload])
     past.input, past.fields["round"] = _payload(given.payload), rounds
+    if not (answer.HasField("ended_at") or (state is not None and state.HasField("ended_at"))):
+        past.definition = await _definition_of(session, answer, step)
     return past
+
+
+async def _definition_of(session: Session, run: Message, step: str) -> Definition | None:
+    found = await session.find("WorkflowService/GetWorkflow", name=run.workflow, version=run.workflow_version)
+    if found is None:
+        return None
+    spec, id = found.workflow.workflow.spec, re.split(r"[./]", step)[-1]
+    # Steps in different containers may have the same id.
+    steps = [one for one in _steps_in(spec) if one.id == id and one.HasField("task")]
+    children = {child for one in steps for child in one.task.children}
+    return Definition(children, any(one.HasField("compensate") for one in steps), list(spec.signals)) if steps else None
+
+
+def _steps_in(spec: Message) -> Iterator[Message]:
+    steps = [*spec.steps, *getattr(spec, "finally"), *spec.on_attention]
+    steps += [step for template in spec.templates.values() for step in template.steps]
+    while steps:
+        yield (step := steps.pop())
+        steps += [*step.group.steps, *step.for_each.steps, *step.repeat.steps]
+
+
+async def check_workflows(session: Session, filter: str) -> None:
+    """Fail if a filter can select no run, because of a wrong name or namespace."""
+    where = f"the namespace {session.namespace!r}"
+    remedy = "check the namespace, and give a `filter` with the workflows that use the function"
+    names = ",".join(re.findall(r"(?:^|\s)workflow=([\w.,-]+)(?=\s|$)", filter))
+    for name in names.split(",") if names else ():
+        if await session.find("WorkflowService/GetWorkflow", name=name) is None:
+            raise ConfigError(f"there is nothing to replay: {where} has no workflow {name!r}; {remedy}")
+    if not names and not (await session.call("WorkflowService/ListWorkflows", page_size=1)).workflows:
+        raise ConfigError(f"there is nothing to replay: {where} has no workflows; {remedy}")
 
 
 async def _events(session: Session, run_id: str, uid: str, **fields: Any) -> AsyncIterator[Message]:

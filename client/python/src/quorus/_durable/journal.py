@@ -134,8 +134,7 @@ class Journal:
             is_needed = is_once or is_first or (options.repairable and bool(undo))
             call.needs_begin = has_effect and is_needed and self._has_begins
             self._rules.make(call)
-            if call.is_new and not call.begin:
-                self._check_definition(call)
+            self._check_definition(call)
             if is_started:
                 self._rules.start(call)
                 self._pump()
@@ -200,8 +199,13 @@ class Journal:
             self.fail("InvalidStep", f"`{undo}` undoes `{name}`, so declare it: @worker.task(undo=[{undo}])")
 
     def _check_definition(self, call: Call) -> None:
-        """Fail if a new call needs what the run's version of the workflow lacks."""
+        """Fail if a call needs what the run's version of the workflow lacks."""
         task, child = self._job.task, call.wait.child if call.wait else ""
+        for signal in call.wait.signals if call.wait and self._job.signals else ():
+            if signal not in self._job.signals:
+                self.fail("InvalidStep", f"`{signal}` is not among the `signals` of the workflow. {_MIGRATE}")
+        if call.begin or not call.is_new:
+            return
         if call.undo and not task.has_compensation:
             remedy = f'compensate: {{task: {{type: {task.type}.undo}}, with: "${{self.with}}"}}'
             self.fail(

@@ -29,12 +29,15 @@ class Recorded:
         self.patches: dict[str, int] = {}
         self.cancelled: set[int] = set()
         begun: dict[int, Entry] = {}
+        got = 0
         for position, entry in enumerate(entries, 1):
+            got = max(got, entry.after)
             match entry.kind:
                 case "begin":
                     begun[position] = entry
                 case "retry":
                     begun.clear()
+                    self._void_failed_children(got)
                 case "patch":
                     self.patches.setdefault(entry.name, entry.after)
                 case "cancel":
@@ -44,6 +47,12 @@ class Recorded:
                     self.ends.append(Slot(entry, Mark.unpack(entry.fingerprint)))
         self.open = [_open(position, entry) for position, entry in begun.items()]
         self.fresh = _fresh(entries, sum(not is_abandoned(slot.entry) for slot in self.ends))
+
+    def _void_failed_children(self, got: int) -> None:
+        """Drop the failures of child runs that no call has followed. ``got`` ends came before the last call."""
+        last = [slot for slot in self.ends if not is_abandoned(slot.entry)][got:]
+        void = {slot for slot in last if slot.entry.kind == "wait" and slot.entry.failure}
+        self.ends = [slot for slot in self.ends if slot not in void]
 
 
 def is_abandoned(entry: Entry) -> bool:

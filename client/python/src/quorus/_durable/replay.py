@@ -11,12 +11,12 @@ from quorus._client import background
 from quorus._client.blocking import Client, RunHandle
 from quorus._durable import wire
 from quorus._durable.entries import FORMAT, NULL, Entry, Options
-from quorus._durable.history import Past, past_in_file, past_of
+from quorus._durable.history import Definition, Past, check_workflows, past_in_file, past_of
 from quorus._durable.marks import Mark
 from quorus._durable.memory import Memory, World, execute
 from quorus._durable.recorded import Recorded
 from quorus._encryption import Cipher, Encryption, cipher_of
-from quorus._errors import ConfigError
+from quorus._errors import ConfigError, TaskError
 from quorus._proto import Message, v1
 from quorus._secrets.mask import Mask
 from quorus._values import Payload, encode, name_of
@@ -53,6 +53,8 @@ def replay(
 
     Raises:
         AssertionError: A worker with this code would block or fail. The message has a line for each such run.
+            That includes an open run whose version of the workflow lacks a child or the undo of the function.
+        ConfigError: The filter selects no run, and its workflow does not exist in the client's namespace.
     """
     declared: Declaration | None = getattr(task, TASK_ATTRIBUTE, None)
     count, misfits = 0, []
@@ -84,6 +86,8 @@ def _pasts(
             raise ConfigError("the function is not registered, so its workflow is unknown; give a `filter`")
         filter = f"workflow={declared.type} status=open" if filter is None and declared else filter
         session, runs = source._client._session, [(run.id, run.uid) for run in source.list_runs(filter or "")]
+        if not runs:
+            background.run(check_workflows(session, filter or ""))
     for id, uid in runs:
         if past := background.run(past_of(session, id, uid, step)):
             yield past, cipher or session.cipher
@@ -110,11 +114,21 @@ def _first_misfit(
     task = v1.Task(run_id=past.run_id, format=FORMAT, has_journal=True, has_compensation=True, **past.fields)
     task.children.extend(map(child_name, declared.children if declared else ()))
     key = cipher.fingerprint_key if cipher else b""
+    signals = past.definition.signals if past.definition else ()
     for waiting in _open_waits(past.waiting, journal):
-        job = Job(task, given, checkpoint, Mask(), [*journal, *waiting], (), key, options, only_replays=True)
+        job = Job(task, given, checkpoint, Mask(), [*journal, *waiting], (), key, options, True, signals)
         if isinstance(ended := execute(handler, job, Memory(World(time.time()))), Blocked):
             return ended
+    if declared and past.definition and (lacks := " and ".join(_lacks(past.definition, declared))):
+        remedy = "Apply the workflow, and move open runs to that version with `quorus runs migrate`"
+        return Blocked(TaskError("InvalidStep", f"the run's version of the workflow lacks {lacks}. {remedy}"))
     return None
+
+
+def _lacks(definition: Definition, declared: Declaration) -> Iterator[str]:
+    yield from (f"the child `{name}`" for name in map(child_name, declared.children) if name not in definition.children)
+    if declared.undo and not definition.has_undo:
+        yield "a `compensate` for the undo"
 
 
 def _open_waits(event: Message | None, journal: Sequence[Entry]) -> Iterator[list[Entry]]:

@@ -49,6 +49,7 @@ class Job(NamedTuple):
         key: Empty in a worker without keys.
         options: Those that are in force.
         only_replays: True if the attempt executes no call, and ends at the first new one.
+        signals: In a replay: those that the run's workflow lists, if it lists any.
     """
 
     task: Message
@@ -60,6 +61,7 @@ class Job(NamedTuple):
     key: bytes = b""
     options: Options = Options()
     only_replays: bool = False
+    signals: Sequence[str] = ()
 
 
 class Reporter(Protocol):

@@ -380,6 +380,10 @@ class Workflow(_WithSteps):
         function = self._function
         return function is not None and self.to_dict() != Workflow.of(function, namespace=self.namespace).to_dict()
 
+    def _is_repairable(self) -> bool:
+        """True if this is the workflow of a repairable function."""
+        return self._function is not None and declaration_of(self._function).options.repairable
+
     def _with_children(self, seen: set[str]) -> Iterator[Workflow]:
         """Yield the workflows that its functions start, at any depth, and then this one."""
         seen.add(self.name)
