@@ -1,10 +1,13 @@
 """What vectors can't say about durable functions: versions of their workflows, and sizes of their journals."""
 
+import base64
 import json
+import os
 import time
 from datetime import datetime
 
 import pytest
+from player import Function
 
 from harness import checked, until
 
@@ -50,6 +53,82 @@ def test_no_caller_changes_the_runs_of_others(suite, library):
     until("the run with the timeout has failed", lambda: hasty()["status"] == "failed")
     assert (older()["status"], older()["workflow_version"]) == ("running", first()["workflow_version"])
     assert latest()["spec"] == deployed["spec"]
+
+
+@pytest.mark.not_rust
+@pytest.mark.parametrize("repairable", [True, False])
+def test_only_an_apply_moves_the_latest_version_of_a_repairable_function(suite, library, repairable):
+    """Without the option, a start deploys its definition, as programs of 0.4.0 expect."""
+    namespace, call = suite.name("deploys"), suite.cluster.call
+    workflow = json.loads(suite.definition("durable", [{"id": "main", "task": {"type": "durable"}}], "${1}"))
+    workflow["metadata"] |= {"namespace": namespace, "labels": {"function": "durable"}}
+    deployed = call("WorkflowService/ApplyWorkflow", workflow=workflow)["workflow"]
+    variables = {"QUORUS_NAMESPACE": namespace} | ({"QUORUS_SWAP_OPTIONS": "1"} if repairable else {})
+    checked(suite.call(library, "start-function", "older", stdin='{"notes": "", "calls": []}', **variables))
+    version = call("RunService/GetRun", namespace=namespace, run_id="older")["run"]["workflow_version"]
+    own = call("WorkflowService/GetWorkflow", namespace=namespace, name="durable", version=version)["workflow"]
+    latest = call("WorkflowService/GetWorkflow", namespace=namespace, name="durable")["workflow"]
+    assert own["digest"] != deployed["digest"]
+    assert latest["digest"] == (deployed if repairable else own)["digest"]
+
+
+def unread(task):
+    return task.cluster.call("RunService/GetRun", run_id=task.run_id)["run"].get("unread_signals", 0)
+
+
+@pytest.mark.not_rust
+def test_a_signal_with_a_start_is_not_for_an_open_run_of_another_workflow(suite, library):
+    task = start(suite, library.name, [{"receive": ["end"]}])
+    other = suite.apply([{"id": "a", "signal": {"name": "go"}}], "${1}")
+    arguments, given = ["signal-with-start", other, task.run_id, "go", "first"], '{"input": 1, "value": 1}'
+    refused = suite.call(library, *arguments, stdin=given)
+    assert (refused.returncode, json.loads(refused.stdout or "{}")) == (1, {"error": "RUN_OF_OTHER_WORKFLOW"})
+    assert other in refused.stderr and unread(task) == 0
+    signal(task, "end", 1)
+    task.ended()
+    checked(suite.call(library, *arguments, stdin=given))
+
+
+@pytest.mark.not_rust
+@pytest.mark.parametrize("signal_id", [[], ["first"]], ids=["without an id", "with an id"])
+def test_a_caller_who_may_not_see_the_reply_sends_no_question(suite, library, signal_id):
+    task = start(suite, library.name, [{"receive": ["question"], "reply": True}])
+    until_suspended(task)
+    key = suite.cluster.key(suite.name("starter"), "--role=starter")
+    refused = suite.call(library, "ask", task.run_id, "question", *signal_id, stdin="1", QUORUS_KEY=key)
+    assert refused.returncode == 1 and "may not see data" in refused.stderr
+    assert not any(event["type"] == "signal_received" for event in task.events())
+
+
+@pytest.mark.not_rust
+@pytest.mark.parametrize("change", ["a new first key", "encryption"])
+def test_sleeping_loops_outlive(suite, library, change):
+    def loop(name):
+        child = {"child": "conformance-child", "input": len(name)}
+        return {"repeat": 3, "calls": [{"receive": [name]}, {"step": "bill"}, child]}
+
+    queue, newer = f"{library.name}-own", suite.folder / suite.name("keys")
+    newer.write_text(f"k2:{base64.b64encode(os.urandom(32)).decode()}\n{suite.keys.read_text()}")
+    loops = {("a",): loop("a"), ("a", "bb"): {"all": [loop("a"), loop("bb")]}}
+    functions = {names: Function(suite, library, queue, {"type": "durable", "calls": [loops[names]]}) for names in loops}
+
+    def next_pass(number):
+        for names, function in functions.items():
+            for name in names:
+                function.signal(name, None)
+            children = sorted([len(name), "succeeded"] for name in names * number)
+            function.wait_for({"notes": ["bill"] * len(children), "children": children})
+
+    older = {"QUORUS_ENCRYPTION_KEYS": "", "QUORUS_ENCRYPT": ""} if change == "encryption" else {}
+    with suite.worker(library, queue, **older):
+        for function in functions.values():
+            function.start()
+        next_pass(1)
+    with suite.worker(library, queue, QUORUS_ENCRYPTION_KEYS=str(newer)):
+        next_pass(2)
+        next_pass(3)
+        for function in functions.values():
+            function.wait_for({"status": "succeeded"})
 
 
 def test_a_journal_is_larger_than_a_message_and_has_a_limit(suite, library):

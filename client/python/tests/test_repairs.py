@@ -143,7 +143,7 @@ def test_a_loop_outlives_new_arguments_and_keys(versions, changes, in_a_task, no
         return versions[attempt - 1]
 
     def with_key(handler, job, memory):
-        return execute(handler, job._replace(key=version(job.task.attempt).encode() * (changes == "key")), memory)
+        return execute(handler, job._replace(keys=[version(job.task.attempt).encode()] * (changes == "key")), memory)
 
     async def billing(ctx):
         async def loop(customer):
@@ -157,6 +157,40 @@ def test_a_loop_outlives_new_arguments_and_keys(versions, changes, in_a_task, no
     monkeypatch.setattr(playing, "_execute", with_key)
     monkeypatch.setattr("quorus._durable.matching.PATIENCE", 0.2)
     assert (play(billing).result(), len(notes)) == (None, 4)
+
+
+def billing_in_a_thread(ctx):
+    def loop(customer):
+        return [ctx.wait(1) or ctx.step("bill", str.upper, customer) for _ in range(3)]
+
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(loop, "a").result()
+
+
+def billing_in_a_pool(ctx):
+    with ThreadPoolExecutor(3) as pool:
+        return [ctx.wait(1) or "".join(pool.map(lambda one: ctx.step("bill", str.upper, one), "abc")) for _ in range(3)]
+
+
+async def billing_after_timers(ctx):
+    async def bill(customer):
+        await asyncio.sleep((ord(customer) + ctx.attempt) % 3 / 100 + 0.01)
+        return await ctx.step("bill", str.upper, customer)
+
+    return [await ctx.wait(1) or "".join(await asyncio.gather(*map(bill, "abc"))) for _ in range(3)]
+
+
+@pytest.mark.parametrize("billing", [billing_in_a_thread, billing_in_a_pool, billing_after_timers])
+@pytest.mark.parametrize("first_keys", ["aabb", "aaba", "--aa"])
+def test_a_loop_in_branches_outlives_new_keys(billing, first_keys, monkeypatch):
+    def with_keys(handler, job, memory):
+        first = first_keys[job.task.attempt - 1].strip("-").encode()
+        keys = sorted([b"a", b"b"], key=lambda key: key != first) if first else []
+        return execute(handler, job._replace(keys=keys), memory)
+
+    execute = playing._execute
+    monkeypatch.setattr(playing, "_execute", with_keys)
+    assert play(billing).result() == ["A" if billing is billing_in_a_thread else "ABC"] * 3
 
 
 def test_usage_and_log_lines_count_once():

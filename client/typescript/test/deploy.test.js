@@ -68,6 +68,68 @@ test("a replay names each open run that new code does not fit, from a node and f
   assert.equal(calls, 2);
 });
 
+test("a replay of no runs needs their workflow", async () => {
+  const idle = repairable("idle", () => {});
+  await assert.rejects(replay(idle, { client }), /has no workflow `idle`/);
+  await client.apply(idle);
+  assert.deepEqual([await replay(idle, { client }), await replay(idle, { client, filter: "workflow=idl*" })], [0, 0]);
+  await assert.rejects(replay(idle, { client, filter: "workflow=idle,misspelt" }), /has no workflow `misspelt`/);
+  const elsewhere = cluster.client({ namespace: "misspelt" });
+  await assert.rejects(replay(idle, { client: elsewhere, filter: "status=open" }), /has no workflows/);
+});
+
+test("the start of a repairable function deploys no child", async () => {
+  const child = (options) => task("kept-child", options, () => {});
+  await client.apply(child({ timeout: "1h" }));
+  await client.start(task("kept", { repairable: true, children: [child({})] }, () => {}));
+  assert.equal((await client.apply(child({ timeout: "1h" }))).changed, false);
+});
+
+const bill = (ctx, customer) => ctx.step("bill", (billed) => billed, customer);
+const passes = {
+  "its own branch": async (ctx, given) => [await bill(ctx, given)],
+  "calls side by side": (ctx, given) => Promise.all([bill(ctx, given), bill(ctx, "bo")]),
+  branches: (ctx, given) => Promise.all([given, "bo"].map((one) => ctx.now().then(() => bill(ctx, one)))),
+};
+for (const [index, [form, pass]] of Object.entries(passes).entries()) {
+  for (const change of ["encryption", "argument"]) {
+    test(`a loop in ${form} outlives a new ${change}`, async () => {
+      const version = (given) =>
+        task(`billing-${index}-${change}`, { queue: `billing-${index}-${change}` }, async (_, ctx) => {
+          const billed = [];
+          while ((await ctx.receive("go")).value) billed.push(await pass(ctx, given));
+          return billed;
+        });
+      const older = await serve(version("ann"), { encryption: undefined });
+      const run = await client.start(version("ann"), null);
+      await run.signal("go", true);
+      await until(async () => (await run.journal()).some(({ name }) => name === "bill"));
+      await waitsFor(run, "receive go");
+      await older.stop();
+      const given = change === "argument" ? "cy" : "ann";
+      await serve(version(given), change === "argument" ? { encryption: undefined } : {});
+      for (const value of [true, true, false]) await run.signal("go", value);
+      const others = index > 0 ? ["bo"] : [];
+      assert.deepEqual(
+        await run.result(),
+        ["ann", given, given].map((one) => [one, ...others]),
+      );
+    });
+  }
+}
+
+test("a loop over the same items in another order gets no result of another item", async () => {
+  const version = (items) =>
+    repairable("items", async (_, ctx) => {
+      for (const item of items) await bill(ctx, item);
+      await ctx.receive("go");
+    });
+  await serve(version(["ann", "bo"]), { encryption: undefined });
+  const run = await client.start(version([]), null);
+  await waitsFor(run, "receive go");
+  await assert.rejects(replay(version(["bo", "ann"]), { client: cluster.client(), runId: run.id }), /in another order/);
+});
+
 test("a replay needs no secret", async () => {
   const login = repairable("login", (token, ctx) => ctx.step(`use ${token}`, () => {}).then(() => ctx.receive("go")));
   await serve(login, { secrets: { values: { token: "MARKER-token" } } });

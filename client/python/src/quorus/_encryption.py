@@ -111,9 +111,9 @@ class Cipher:
         self._paths = paths
 
     @property
-    def fingerprint_key(self) -> bytes:
-        """A key for digests of values, without which nodes can't guess the values."""
-        return next(iter(self._keys.values())).for_fingerprints
+    def fingerprint_keys(self) -> list[bytes]:
+        """The keys for digests of values, without which nodes can't guess the values. The first is for new ones."""
+        return [key.for_fingerprints for key in self._keys.values()]
 
     def encrypt(self, payload: Payload, salt: bytes | None = None) -> Payload:
         """Encrypt the chosen parts. The same salt gives the same result; without one, each call gives another."""

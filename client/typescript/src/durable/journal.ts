@@ -246,7 +246,7 @@ export class Journal {
 
   #open(request: Request, answer: Answer): Open {
     this.#recordFailure();
-    const { kind, name, undo, signalId, reason, wait, args = "" } = request;
+    const { kind, name, undo, signalId, reason, wait, args } = request;
     const [number, after, startedMs] = [++this.#calls, this.#got, this.#recorder.now()];
     const { previous, follows, path } = whereabouts(this);
     called({ journal: this, number }, answer);

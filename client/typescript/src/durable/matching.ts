@@ -25,7 +25,8 @@ export interface Made {
   /** True if nothing was awaited since that call. */
   readonly follows: boolean;
   readonly path: string;
-  readonly args: string;
+  /** Not set if they must stay hidden. */
+  readonly args: string | undefined;
 }
 
 /** The content of a fingerprint. The texts are hashes. */
@@ -75,6 +76,8 @@ export class Matcher {
   #turn = { after: 0, calls: 0 };
   /** Names whose places have turned out to differ from the recorded ones. */
   readonly #moved = new Set<string>();
+  /** Later entries that had the arguments of a call, which has got the entry at its position all the same. */
+  readonly #passedOver = new Set<Recorded>();
 
   /** `entries` has one for each recorded call: its end, or else its BEGIN. */
   constructor(entries: readonly Entry[]) {
@@ -143,7 +146,7 @@ export class Matcher {
   }
 
   #mark(made: Made): Mark {
-    const { kind, name, after, isLoose, follows, path, args } = made;
+    const { kind, name, after, isLoose, follows, path, args = "" } = made;
     if (this.#turn.after !== after) this.#turn = { after, calls: 0 };
     const position = isLoose ? 0 : Math.min(this.#turn.calls++, COUNT_MAX);
     const previous = this.#previous(made);
@@ -179,10 +182,19 @@ export class Matcher {
       const got = signal ? ` with the signal \`${signal}\`` : "";
       throw orderChanged(`${what}, but an earlier attempt recorded \`${name}\`${got} there`);
     }
+    const own = fits(call, there) ? there : undefined;
+    if (!there.mark || call.args === undefined || there.mark.args === call.mark.args) return own;
+    if (this.#passedOver.has(there)) {
+      const what = `the calls of \`${name}\` have the arguments of an earlier attempt, but in another order`;
+      throw orderChanged(what, true);
+    }
     // Arguments may change between attempts. But those of another entry show that the calls have changed their order.
-    const hasOtherArgs = there.mark !== undefined && there.mark.args !== call.mark.args;
-    const other = hasOtherArgs && this.#byArgs.get(call.mark.args + name)?.find((recorded) => fits(call, recorded));
-    return other || (fits(call, there) ? there : undefined);
+    const other = this.#byArgs.get(call.mark.args + name)?.find((recorded) => fits(call, recorded));
+    if (!other) return own;
+    if (!own || other.entry.after <= Math.max(call.after, there.entry.after)) return other;
+    // Newer code may have recorded a later pass of a loop. The call of that pass shows it.
+    this.#passedOver.add(other);
+    return own;
   }
 
   #take(call: Call, recorded: Recorded | undefined): Entry | undefined {

@@ -36,7 +36,7 @@ export interface Request {
   readonly kind: CallKind;
   readonly name: string;
   /** Describes the arguments. */
-  readonly args?: string;
+  readonly args?: string | undefined;
   readonly undo?: string | undefined;
   /** Of a reply. */
   readonly signalId?: string | undefined;

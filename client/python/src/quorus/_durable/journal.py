@@ -62,7 +62,7 @@ class Journal:
         self._rules = Rules(
             job.journal, self._older or (), keeps_failures=self._has_journal, has_begins=self._has_begins
         )
-        self._marker = Marker(job.mask, job.key)
+        self._marker = Marker(job.mask, job.keys)
         self._lock = threading.RLock()
         self._pid = os.getpid()
         self._trace = _tracing.current()
@@ -126,7 +126,8 @@ class Journal:
             self._check(kind, name, undo)
             if is_once or is_started:
                 self.need_format(f"`{name}` is at most once" if is_once else "ctx.start_child is called")
-            call = Call(kind, name, self._marker.mark(self._origin(), given), undo, wait, is_started, is_once=is_once)
+            mark, *others = self._marker.marks(self._origin(), given, with_all_keys=self.lacks_calls)
+            call = Call(kind, name, mark, undo, wait, is_started, is_once=is_once, other_marks=others)
             call.reply_to = reply_to
             # The cluster learns from the first entry that the function tidies up.
             options = self._job.options
@@ -567,7 +568,7 @@ class BlockingJournal(Journal):
 
 def check_readable(entry: Entry, job: Job) -> None:
     """Fail if a worker with keys has encrypted an entry, and this one has none. Another worker may have them."""
-    if not job.key and b"{{quorus.encrypted:" in (entry.value or NULL).data:
+    if not job.keys and b"{{quorus.encrypted:" in (entry.value or NULL).data:
         mark = Mark.unpack(entry.fingerprint)
         if mark and mark.has_keys:
             raise TaskError("DecryptionFailed", "the journal is encrypted, and this worker has no keys")

@@ -17,7 +17,7 @@ import itertools
 import pathlib
 import struct
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FrameType
 from typing import Any, NamedTuple
 
@@ -88,25 +88,32 @@ class Mark(NamedTuple):
 class Marker:
     """Makes the marks of one attempt. Secrets are masked first, and a worker with keys makes keyed digests."""
 
-    def __init__(self, mask: Mask, key: bytes) -> None:
+    def __init__(self, mask: Mask, keys: Sequence[bytes]) -> None:
         self._mask = mask
-        self._key = key
+        self._keys = [*keys, b""]
         self._main_count = 0
 
-    def mark(self, origin: Origin, given: Iterable[object]) -> Mark:
-        """Return the mark of the call that the current task or thread makes."""
+    def marks(self, origin: Origin, given: Iterable[object], *, with_all_keys: bool) -> list[Mark]:
+        """Return the mark of the call that the current task or thread makes.
+
+        With ``with_all_keys``, those follow that a worker with another first key, or with none, would have recorded.
+        """
         # Objects such as clients count what steps do, so they differ when steps are not executed. The main task has
         # its order, and does not need them.
         values = self._texts(given, with_objects=origin is not Origin.MAIN)
         if origin is Origin.MAIN:
             self._main_count += 1
-            return Mark(origin, self._digest(values, 6), self._main_count.to_bytes(5, "big"), (), bool(self._key))
+            key = self._keys[0]
+            return [Mark(origin, _digest(values, 6, key), self._main_count.to_bytes(5, "big"), (), bool(key))]
         frames = list(_frames(origin))
         outer = self._texts((value for frame in frames for value in _arguments(frame)), with_objects=True)
-        branch = self._digest(outer and [*outer, *(frame.f_code.co_name for frame in frames)], 5)
+        branch = outer and [*outer, *(frame.f_code.co_name for frame in frames)]
         placed = (*enumerate(values), *enumerate(outer, _VALUES_MAX))
-        parts = tuple(self._digest([str(place), value], 2) for place, value in placed)
-        return Mark(origin, self._digest(values, 6), branch, parts, bool(self._key))
+        marks = []
+        for key in self._keys if with_all_keys else self._keys[:1]:
+            parts = tuple(_digest([str(place), value], 2, key) for place, value in placed)
+            marks.append(Mark(origin, _digest(values, 6, key), _digest(branch, 5, key), parts, bool(key)))
+        return marks
 
     def _texts(self, given: Iterable[object], *, with_objects: bool) -> list[str]:
         texts: list[str] = []
@@ -118,9 +125,10 @@ class Marker:
             return texts
         return texts
 
-    def _digest(self, texts: list[str], size: int) -> bytes:
-        data = "\0".join(texts).encode(errors="backslashreplace")
-        return hashlib.blake2b(data, digest_size=size, key=self._key).digest() if texts else b""
+
+def _digest(texts: list[str], size: int, key: bytes) -> bytes:
+    data = "\0".join(texts).encode(errors="backslashreplace")
+    return hashlib.blake2b(data, digest_size=size, key=key).digest() if texts else b""
 
 
 def _scalars(value: Any, depth: int, with_objects: bool) -> Iterator[str]:

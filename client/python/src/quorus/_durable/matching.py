@@ -8,6 +8,7 @@ call without an equal mark therefore gets the most similar entry, but only after
 from __future__ import annotations
 
 from collections import defaultdict, deque
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, NoReturn
 
@@ -37,6 +38,7 @@ class Call:
         is_started: True for a child run that has a handle. It runs whether or not the function waits for it.
         needs_begin: True for a step whose ``begin`` entry is stored before it is executed.
         is_once: True for a step that is called at most once.
+        other_marks: Those that it would have with the other keys for encryption, or with none.
         reply_to: Of a reply: the id of its signal.
         begin: The position of that entry, from 1.
         slot: What an earlier attempt has recorded of it.
@@ -53,6 +55,7 @@ class Call:
     is_started: bool = False
     needs_begin: bool = False
     is_once: bool = False
+    other_marks: Sequence[Mark] = ()
     reply_to: str = ""
     number: int = 0
     after: int = 0
@@ -127,29 +130,31 @@ class Matching:
 
     def find(self, call: Call) -> Slot | None:
         """Return the entry of a call that is being made, if that is certain."""
-        key, is_main = _key(call, call.mark), call.mark.origin is Origin.MAIN
+        keys, is_main = [_key(call, mark) for mark in (call.mark, *call.other_marks)], call.mark.origin is Origin.MAIN
         slot = self._by_number.get(call.number) or (self._by_position.get(call.mark.branch) if is_main else None)
         if slot:
             check_name(call, slot.entry)
-            if slot.mark is None or slot.entry.name != call.name or _key(slot.entry, slot.mark) == key:
+            if slot.mark is None or slot.entry.name != call.name or _key(slot.entry, slot.mark) in keys:
                 return slot
-        elif not is_main:
-            equal = self._equal[key]
-            while equal and equal[0].call:
-                equal.popleft()
-            for one in equal:
-                if one.call is None and (one.entry.call == call.number or not _are_prompt(call, one)):
-                    return one
-        if key in self._lent:
+        elif not is_main and (equal := [one for key in keys if (one := self._first_equal(call, key))]):
+            return min(equal, key=_order_of_calls)
+        if not self._lent.isdisjoint(keys):
             self._swapped(call)
         if self.first_missing():
-            self._strays.add(key)
+            self._strays.update(keys)
             if not is_main:
                 self._unmatched.append(call)
         if slot:
             # A later entry with this mark proves nothing: newer code may have recorded it. Its own call decides.
             self._lend(call, slot)
         return slot
+
+    def _first_equal(self, call: Call, key: object) -> Slot | None:
+        equal = self._equal[key]
+        while equal and equal[0].call:
+            equal.popleft()
+        free = (one for one in equal if one.call is None)
+        return next((one for one in free if one.entry.call == call.number or not _are_prompt(call, one)), None)
 
     def guess(self, slot: Slot, idle: float) -> tuple[Call, Slot] | None:
         """Return a call and its entry after ``idle`` seconds in which the call of ``slot`` has not come."""
@@ -169,7 +174,7 @@ class Matching:
         slot = max(others, key=lambda one: _likeness(best, one))
         likeness = _likeness(best, slot)
         is_tied = any(_likeness(call, slot) >= likeness and call.mark != best.mark for call in calls)
-        # All digests change with the key for encryption. Then only the number of the call is left.
+        # This worker may lack the key of the digests. Then only the number of the call is left.
         has_keys = best.mark.has_keys or (slot.mark is not None and slot.mark.has_keys)
         if is_tied or not any(likeness if has_keys else likeness[:-1]):
             if idle >= PATIENCE:
@@ -198,7 +203,8 @@ class Matching:
         # All calls that the same entry has woken are there.
         if _are_prompt(call, slot) and call.after == slot.entry.after:
             return 0.0
-        is_same_branch = slot.mark is not None and bool(call.mark.branch) and call.mark.branch == slot.mark.branch
+        branches = [mark.branch for mark in (call.mark, *call.other_marks) if mark.branch]
+        is_same_branch = slot.mark is not None and slot.mark.branch in branches
         # The same branch is a reason to expect no better call. So are arguments that have differed before.
         return min(PATIENCE, (PATIENCE, _PATIENCE_SHORT, _PATIENCE_SHORTEST)[is_same_branch + bool(self._lent)])
 
@@ -228,7 +234,11 @@ def _are_prompt(call: Call, slot: Slot) -> bool:
 
 def _likeness(call: Call, slot: Slot) -> tuple[int, ...]:
     """Rank an entry for a call. The last member only breaks ties."""
-    own, other = call.mark, slot.mark
+    return max(_likeness_of(mark, call, slot) for mark in (call.mark, *call.other_marks))
+
+
+def _likeness_of(own: Mark, call: Call, slot: Slot) -> tuple[int, ...]:
+    other = slot.mark
     if other is None or other.origin is Origin.MAIN or call.kind != slot.entry.kind:
         return ()
     has_arguments, has_branch = own.arguments == other.arguments, own.branch == other.branch

@@ -113,10 +113,10 @@ def _first_misfit(
     options = options._replace(repairable=options.repairable or any(entry.repairable for entry in past.journal))
     task = v1.Task(run_id=past.run_id, format=FORMAT, has_journal=True, has_compensation=True, **past.fields)
     task.children.extend(map(child_name, declared.children if declared else ()))
-    key = cipher.fingerprint_key if cipher else b""
+    keys = cipher.fingerprint_keys if cipher else ()
     signals = past.definition.signals if past.definition else ()
     for waiting in _open_waits(past.waiting, journal):
-        job = Job(task, given, checkpoint, Mask(), [*journal, *waiting], (), key, options, True, signals)
+        job = Job(task, given, checkpoint, Mask(), [*journal, *waiting], (), keys, options, True, signals)
         if isinstance(ended := execute(handler, job, Memory(World(time.time()))), Blocked):
             return ended
     if declared and past.definition and (lacks := " and ".join(_lacks(past.definition, declared))):

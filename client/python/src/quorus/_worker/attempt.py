@@ -114,8 +114,8 @@ class Attempt:
         del task.journal[:], task.undo[:]
         if self.cancellation():
             return Cancelled(nothing_done=True)
-        key = owner.cipher.fingerprint_key if owner.cipher else b""
-        return Job(task, given, checkpoint, self._mask, journal, undo, key, self._options)
+        keys = owner.cipher.fingerprint_keys if owner.cipher else ()
+        return Job(task, given, checkpoint, self._mask, journal, undo, keys, self._options)
 
     def finish(self, result: Result) -> None:
         """Report how the function ended."""

@@ -46,7 +46,7 @@ class Job(NamedTuple):
     """A task whose values have their secrets, and are decrypted.
 
     Attributes:
-        key: Empty in a worker without keys.
+        keys: Those for fingerprints. Empty in a worker without keys.
         options: Those that are in force.
         only_replays: True if the attempt executes no call, and ends at the first new one.
         signals: In a replay: those that the run's workflow lists, if it lists any.
@@ -58,7 +58,7 @@ class Job(NamedTuple):
     mask: Mask
     journal: Sequence[Entry] = ()
     undo: Sequence[Entry] = ()
-    key: bytes = b""
+    keys: Sequence[bytes] = ()
     options: Options = Options()
     only_replays: bool = False
     signals: Sequence[str] = ()
