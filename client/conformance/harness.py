@@ -103,12 +103,14 @@ class Cluster:
 
     @classmethod
     @contextlib.contextmanager
-    def start(cls, folder: Path, *, secure: bool, flags: Sequence[str], restart: bool = False) -> Iterator["Cluster"]:
-        """`flags` are those of each node. With `restart`, a node that dies is started again."""
+    def start(
+        cls, folder: Path, *, secure: bool, flags: Sequence[str], restart: bool = False, **variables: str
+    ) -> Iterator["Cluster"]:
+        """`flags` and `variables` are those of each node. With `restart`, a node that dies is started again."""
         command = [str(PROGRAMS / "quorusd"), "dev", "--nodes=3", "--port=0", "--http-port=0", "--quiet"]
         command += ["--restart"] if restart else []
         command += ["--data", str(folder / "cluster"), *(["--secure"] if secure else []), "--", *flags]
-        with Process(command, {}, folder / "quorusd") as process:
+        with Process(command, variables, folder / "quorusd") as process:
             cluster = cls(folder / "cluster", process, secure)
             yield cluster
             for connection in cluster._idle:
@@ -192,6 +194,8 @@ class Gate:
     def __init__(self, node: str) -> None:
         host, _, port = node.rpartition(":")
         self._node = (host, int(port))
+        self.answers_pass = threading.Event()
+        self.answers_pass.set()
         self._listener = socket.socket()
         self._listener.bind(("127.0.0.1", 0))
         self.endpoint = f"https://127.0.0.1:{self._listener.getsockname()[1]}"
@@ -211,16 +215,18 @@ class Gate:
 
     def _connect(self, near: socket.socket) -> None:
         with contextlib.suppress(OSError), near, socket.create_connection(self._node) as far:
-            back = threading.Thread(target=self._copy, args=(far, near), daemon=True)
+            back = threading.Thread(target=self._copy, args=(far, near, self.answers_pass), daemon=True)
             back.start()
             self._copy(near, far)
             back.join()
 
     @staticmethod
-    def _copy(source: socket.socket, sink: socket.socket) -> None:
+    def _copy(source: socket.socket, sink: socket.socket, may_pass: threading.Event | None = None) -> None:
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(65536):
+                if may_pass:
+                    may_pass.wait()
                 sink.sendall(data)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

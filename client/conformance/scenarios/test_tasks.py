@@ -1,10 +1,11 @@
 """How attempts end, and what a worker does when it is refused, stopped or killed."""
 
 import json
+import time
 
 import pytest
 
-from harness import checked
+from harness import Gate, checked, until
 
 
 @pytest.mark.parametrize(("retryable", "attempts"), [(True, 2), (False, 1)], ids=["retryable", "permanent"])
@@ -68,6 +69,30 @@ def test_a_worker_that_is_terminated_lets_its_task_end(suite, library):
         task.let_end()
         assert worker.wait() == 0
     assert task.ended()["output"] == 1
+
+
+@pytest.mark.not_rust
+def test_a_worker_that_is_terminated_releases_a_task_that_is_on_its_way(suite, library):
+    queue, call, gate = f"{library.name}-own", suite.cluster.call, Gate(suite.cluster.nodes[1]["grpc"])
+    workflow = suite.apply([{"id": "only", "task": {"type": "echo", "queue": queue}, "with": 1}], "${1}")
+    gate.open()
+
+    def events():
+        return call("RunService/GetRunHistory", run_id=workflow)["events"]
+
+    with suite.worker(library, queue, QUORUS_ENDPOINTS=gate.endpoint) as worker:
+        assert suite.task("echo", queue).ended()["status"] == "succeeded"
+        # The worker has got the answer to its outcome by then, and is idle.
+        time.sleep(0.2)
+        gate.answers_pass.clear()
+        call("RunService/StartRun", workflow=workflow, run_id=workflow, request_id=workflow)
+        until("the task is leased", lambda: any(event["type"] == "step_leased" for event in events()))
+        worker.popen.terminate()
+        time.sleep(0.05)
+        gate.answers_pass.set()
+        assert worker.wait() == 0
+    outcomes = [event["outcome"] for event in events() if event["type"] == "attempt_ended"]
+    assert outcomes in (["released"], ["succeeded"])
 
 
 @pytest.fixture(scope="module")

@@ -28,6 +28,8 @@ const (
 	stopTime = 5 * time.Second
 	// flushTime is further time for nodes to acknowledge the last outcomes.
 	flushTime = 3 * time.Second
+	// lateTaskTime is for tasks that were leased before the cluster knew of the stop. They are released.
+	lateTaskTime = 300 * time.Millisecond
 	// closeTime is for the node to see the end of the stream.
 	closeTime = time.Second
 	// nameTime is how long the worker asks for the prefix of its name before it warns.
@@ -90,7 +92,9 @@ type session struct {
 	// The first deadline of a lease assumes that its task arrived within maxPause.
 	maxPause time.Duration
 	draining bool
-	stopped  bool
+	// drained is true once no task is expected any more.
+	drained bool
+	stopped bool
 	// Once a node has accepted the worker, its configuration is valid, and a later refusal is not final.
 	wasAccepted bool
 	told        [3]bool
@@ -175,7 +179,7 @@ func (s *session) keepTime(ctx context.Context) {
 	looks := time.NewTicker(lookEvery)
 	defer looks.Stop()
 	shutdown := ctx.Done()
-	var graceOver, timeOver <-chan time.Time
+	var lateTasksOver, graceOver, timeOver <-chan time.Time
 	for {
 		select {
 		case <-s.finished:
@@ -183,8 +187,10 @@ func (s *session) keepTime(ctx context.Context) {
 		case <-timeOver:
 			return
 		case <-shutdown:
-			shutdown, graceOver = nil, time.After(s.ShutdownGrace)
+			shutdown, lateTasksOver, graceOver = nil, time.After(lateTaskTime), time.After(s.ShutdownGrace)
 			s.update(func(time.Duration) { s.drain() })
+		case <-lateTasksOver:
+			s.update(func(time.Duration) { s.drained = true })
 		case <-graceOver:
 			timeOver = time.After(stopTime + flushTime)
 			s.update(func(time.Duration) {
@@ -219,7 +225,7 @@ func (s *session) update(change func(now time.Duration)) {
 		s.table.Tick(now)
 	}
 	change(now)
-	if s.draining && s.table.Len() == 0 && len(s.live) == 0 {
+	if s.drained && s.table.Len() == 0 && len(s.live) == 0 {
 		s.finish(nil)
 	}
 	// A timer that fires too early does no harm, and is cheaper than a new one for each message.
@@ -230,7 +236,7 @@ func (s *session) update(change func(now time.Duration)) {
 }
 
 func (s *session) drain() {
-	s.draining = true
+	s.draining, s.drained = true, !s.wasAccepted
 	s.log(slog.LevelInfo, "the worker is stopping, and takes no more tasks", "attempts", len(s.live))
 	s.sendCapacity()
 	for len(s.waiting) > 0 {

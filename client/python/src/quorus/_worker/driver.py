@@ -50,6 +50,8 @@ _STOP_GRACE = 5 * SECOND
 """Time that attempts have to stop when the worker stops."""
 _FLUSH_GRACE = 3 * SECOND
 """Further time for nodes to acknowledge the last outcomes."""
+_LATE_TASKS = 300 * MILLISECOND
+"""Time for tasks that were leased before the cluster knew of the stop. They are released."""
 _CLOSE_GRACE = 1.0
 _PAUSE_MIN = 2 * SECOND
 """A shorter time without running never counts as a pause."""
@@ -111,6 +113,7 @@ class Driver:
         self._session = 0
         self._running: dict[bytes, Attempt] = {}
         self._phase, self._phase_ends = _Phase.WORKING, NEVER
+        self._tasks_until = NEVER
         self._alarm = threading.Condition(self.lock)
         self._alarm_at = 0
         self._awake_at, self._pause_max = time.monotonic_ns(), NEVER
@@ -135,6 +138,7 @@ class Driver:
             if self._phase is _Phase.WORKING and not self.done.done():
                 logger.info("the worker takes no more tasks; running ones (%d) have %g s", len(self._running), grace)
                 self._phase = _Phase.DRAINING
+                self._tasks_until = time.monotonic_ns() + _LATE_TASKS * self.ready.is_set()
             if self._phase is _Phase.DRAINING:
                 self._phase_ends = min(self._phase_ends, time.monotonic_ns() + int(min(grace * SECOND, NEVER)))
             self._offer_slots()
@@ -226,7 +230,7 @@ class Driver:
                 # At least once a second. So the usual task, whose first heartbeat is later, need not wake this thread,
                 # and a longer time without it is a pause.
                 due = (self.leases.next_tick(), self._slots.next_tick(), self._link.look_at, self._phase_ends)
-                self._alarm_at = min(now + SECOND, *due)
+                self._alarm_at = min(now + SECOND, *due, self._tasks_until if now < self._tasks_until else NEVER)
                 self._alarm.wait((self._alarm_at - now) / SECOND)
 
     def _leave_if_paused(self, now: int) -> bool:
@@ -241,7 +245,7 @@ class Driver:
         return True
 
     def _is_drained(self) -> bool:
-        return self._phase is not _Phase.WORKING and not self.leases and self._slots.is_idle
+        return not self.leases and self._slots.is_idle and time.monotonic_ns() >= self._tasks_until
 
     # The link and the attempts call these, with the lock.
 

@@ -16,6 +16,8 @@ import { Leases } from "./leases.js";
 import { Link } from "./link.js";
 import { assignmentOf, bytesOf, heartbeat, leaseOf, outcome, type Request } from "./wire.js";
 
+/** How long a stopping worker takes and releases tasks that were leased before the cluster knew of the stop. */
+const LATE_TASKS_MS = 300;
 /** The time that attempts have to stop after the shutdown grace. */
 const STOP_MS = 5000;
 /** Further time for nodes to acknowledge the last outcomes. */
@@ -40,6 +42,7 @@ export class Driver {
   #session = 0n;
   #capacity: number;
   #phase: "working" | "draining" | "stopped" = "working";
+  #expectsTasks = true;
   /** Once a node has accepted the worker, its configuration is valid, and a later refusal is not final. */
   #wasAccepted = false;
   /** How many nodes in a row had an error that waiting does not repair. */
@@ -276,7 +279,7 @@ export class Driver {
   }
 
   #afterEvent(): void {
-    if (this.#phase === "draining" && this.#leases.size === 0 && this.#live.size === 0) void this.#stop();
+    if (!this.#expectsTasks && this.#leases.size === 0 && this.#live.size === 0) void this.#stop();
     // A timer that fires too early does no harm, and is cheaper than a new one for each message.
     const at = this.#leases.nextTick();
     if (at >= this.#timerAt) return;
@@ -290,6 +293,11 @@ export class Driver {
     this.#phase = "draining";
     this.#log("info", `the worker is stopping, and takes no more tasks; running attempts: ${this.#live.size}`);
     this.#sendCapacity();
+    this.#expectsTasks = this.#wasAccepted;
+    setTimeout(() => {
+      this.#expectsTasks = false;
+      this.#afterEvent();
+    }, LATE_TASKS_MS);
     const stopAttempts = () => {
       const cancellation = { reason: "shutdown", message: "the worker is stopping", graceMs: STOP_MS } as const;
       for (const lease of this.#live) this.#cancel(lease, cancellation);
