@@ -186,3 +186,16 @@ def mortal(request, tmp_path_factory):
     flags = ["--shards=1", "--lease=6s", "--limits-run-mib=4"]
     with Cluster.start(folder, secure=True, flags=flags, restart=True) as cluster:
         yield Suite(cluster, folder, chosen_libraries(request.config), 8)
+
+
+CRASH_POINTS = ["lease-decided", "lease-applied", "outcome-decided", "outcome-applied", "child-accepted", "parent-told"]
+
+
+@pytest.fixture(scope="module", params=CRASH_POINTS)
+def crashing(request, tmp_path_factory):
+    """A suite without workers, and a file. Once that is removed, the next node at the crash point dies, and creates it."""
+    folder = tmp_path_factory.mktemp("crashing")
+    (marker := folder / "crashed").touch()
+    options = {"secure": True, "flags": ["--shards=1", "--lease=6s"], "restart": True}
+    with Cluster.start(folder, **options, QUORUS_CRASH_AT=f"{request.param}@{marker}") as cluster:
+        yield Suite(cluster, folder, chosen_libraries(request.config), 8), marker

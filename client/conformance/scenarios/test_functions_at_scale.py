@@ -104,6 +104,26 @@ def test_a_retry_keeps_the_journal_while_leaders_die(mortal, library, crew):
         assert (first, set(later)) == ("keyed key1", {"keyed-last key1"})
 
 
+def test_a_retry_keeps_the_journal_if_the_leader_dies_at_a_commit(crashing, library):
+    """Only debug builds have crash points."""
+    suite, crashed = crashing
+
+    def calls(number):
+        child = {"child": "conformance-child", "input": number, "uncaught": True}
+        return [{"step": "keyed", "key": True}, {"receive": ["go"]}, child, {"step": "keyed-last", "key": True}]
+
+    with suite.worker(library, f"{library.name}-own"):
+        one = started(suite, library, calls(0), workflow={"on_failure": "hold"})
+        one.signal("go", 1)
+        one.wait_for({"status": "needs_attention"})
+        one.deploy(calls(1))
+        crashed.unlink()
+        suite.cluster.call("LifecycleService/RetryRun", run_id=one.run_id, request_id="retry", keep_journal=True)
+        until("a node has crashed", crashed.exists)
+        one.wait_for({"status": "succeeded", "output": ["keyed", {"name": "go", "value": 1}, 2, "keyed-last"]})
+    one.wait_for({"notes": ["keyed key1", "keyed-last key1"], "children": [[0, "failed"], [1, "succeeded"]]})
+
+
 def test_a_thousand_children_start_once_while_workers_and_leaders_die(mortal, library, crew):
     groups = [range(first, first + 50) for first in range(1, 1001, 50)]
     calls = [{"all": [{"child": "conformance-child", "input": number} for number in group]} for group in groups]
