@@ -118,6 +118,20 @@ for (const [index, [form, pass]] of Object.entries(passes).entries()) {
   }
 }
 
+test("branches after timers get their entries at once when encryption is turned on", async () => {
+  const late = repairable("late", async (_, ctx) => {
+    await Promise.all(["ann", "bo"].map((one) => ctx.sleep(1).then(() => bill(ctx, one))));
+    await ctx.receive("go");
+  });
+  await serve(late, { encryption: undefined });
+  const run = await client.start(late, null);
+  await waitsFor(run, "receive go");
+  const began = performance.now();
+  await replay(late, { client, runId: run.id });
+  // A guess would take 10 s.
+  assert.ok(performance.now() - began < 9000);
+});
+
 test("a loop over the same items in another order gets no result of another item", async () => {
   const version = (items) =>
     repairable("items", async (_, ctx) => {

@@ -120,8 +120,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
         atMostOnce ||
         (undo !== undefined && attempt.isRepairable) ||
         (tidiesUp && !attempt.journal.entries.at(-1)?.tidiesUp),
-      // A hash of a short value would reveal it.
-      args: attempt.hasHiddenValues ? undefined : describeArguments(args),
+      args: describeArguments(args),
       // The step may be executed later, but keeps the `AsyncLocalStorage` of its call.
       execute: AsyncResource.bind(execute),
       read(entry) {
@@ -197,7 +196,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       const add = "Add it to the option `children`, apply the workflow, and migrate this run";
       throw invalidStep(`\`${child}\` is not among the children of the run's definition. ${add}`);
     };
-    return { ...request, undo, check, args: attempt.hasHiddenValues ? undefined : describeArguments([input]) };
+    return { ...request, undo, check, args: describeArguments([input]) };
   }
 
   return {

@@ -80,7 +80,7 @@ export class Journal {
       if (this.#log.error instanceof TaskError) this.fail(this.#log.error);
       this.advance();
     });
-    this.#matcher = new Matcher(this.#log.calls);
+    this.#matcher = new Matcher(this.#log.calls, recorder.hasHiddenValues);
     this.#waits = new OpenWaits(recorder, this.#log);
     this.#replayed = this.#log.ends.length;
     if (this.#log.stopAfter !== undefined) this.#stop = "recorded";
@@ -246,7 +246,7 @@ export class Journal {
 
   #open(request: Request, answer: Answer): Open {
     this.#recordFailure();
-    const { kind, name, undo, signalId, reason, wait, args } = request;
+    const { kind, name, undo, signalId, reason, wait, args = "" } = request;
     const [number, after, startedMs] = [++this.#calls, this.#got, this.#recorder.now()];
     const { previous, follows, path } = whereabouts(this);
     called({ journal: this, number }, answer);

@@ -25,8 +25,7 @@ export interface Made {
   /** True if nothing was awaited since that call. */
   readonly follows: boolean;
   readonly path: string;
-  /** Not set if they must stay hidden. */
-  readonly args: string | undefined;
+  readonly args: string;
 }
 
 /** The content of a fingerprint. The texts are hashes. */
@@ -63,6 +62,7 @@ const COUNT_MAX = 0xffff;
 const NO_PATH = hash("", 4);
 
 export class Matcher {
+  readonly #hidesArgs: boolean;
   readonly #calls = new Map<number, Call>();
   readonly #places = new Map<string, { count: number; isLoose: boolean }>();
   readonly #byPlace = new Map<string, Recorded[]>();
@@ -80,7 +80,8 @@ export class Matcher {
   readonly #passedOver = new Set<Recorded>();
 
   /** `entries` has one for each recorded call: its end, or else its BEGIN. */
-  constructor(entries: readonly Entry[]) {
+  constructor(entries: readonly Entry[], hidesArgs: boolean) {
+    this.#hidesArgs = hidesArgs;
     const all = entries.map((entry) => ({ entry, mark: markOf(entry.fingerprint), isTaken: false }));
     this.#all = all.toSorted(({ entry: a }, { entry: b }) => a.after - b.after || a.call - b.call);
     for (const recorded of this.#all) {
@@ -103,7 +104,9 @@ export class Matcher {
     this.#calls.set(call.number, call);
     const entry = this.#take(
       call,
-      this.#atPlace(call) ?? this.#inOrder(call, [...keysOf(call.mark, call.after), `number ${call.number}`]),
+      this.#beforeHiding(call) ??
+        this.#atPlace(call) ??
+        this.#inOrder(call, [...keysOf(call.mark, call.after), `number ${call.number}`]),
     );
     return { entry, fingerprint: fingerprintOf(call.mark), isTwin: call.mark.isTwin };
   }
@@ -146,11 +149,12 @@ export class Matcher {
   }
 
   #mark(made: Made): Mark {
-    const { kind, name, after, isLoose, follows, path, args = "" } = made;
+    const { kind, after, isLoose, follows, path } = made;
+    const args = this.#hidesArgs ? "" : made.args;
     if (this.#turn.after !== after) this.#turn = { after, calls: 0 };
     const position = isLoose ? 0 : Math.min(this.#turn.calls++, COUNT_MAX);
     const previous = this.#previous(made);
-    const place = hash(JSON.stringify([previous, kind, name, path, args]), 12);
+    const place = placeOf(previous, made, args);
     const seen = this.#places.get(place) ?? { count: 0, isLoose };
     this.#places.set(place, seen);
     seen.isLoose ||= isLoose;
@@ -159,6 +163,13 @@ export class Matcher {
     const isTwin = ordinal > 0 && seen.isLoose && kind !== "publish";
     const hashes = { from: hash(previous, 4), path: hash(path, 4), args: hash(args, 6) };
     return { isLoose, isTwin, follows, place, ordinal, position, ...hashes };
+  }
+
+  /** Finds an entry that was recorded before encryption was turned on. */
+  #beforeHiding(call: Call): Recorded | undefined {
+    if (!this.#hidesArgs || call.args === "") return undefined;
+    const there = this.#byPlace.get(placeOf(this.#previous(call), call, call.args)) ?? [];
+    return there.some(({ mark }) => mark?.isTwin) ? undefined : there.find(({ isTaken }) => !isTaken);
   }
 
   #atPlace({ name, mark }: Call): Recorded | undefined {
@@ -183,7 +194,7 @@ export class Matcher {
       throw orderChanged(`${what}, but an earlier attempt recorded \`${name}\`${got} there`);
     }
     const own = fits(call, there) ? there : undefined;
-    if (!there.mark || call.args === undefined || there.mark.args === call.mark.args) return own;
+    if (!there.mark || this.#hidesArgs || there.mark.args === call.mark.args) return own;
     if (this.#passedOver.has(there)) {
       const what = `the calls of \`${name}\` have the arguments of an earlier attempt, but in another order`;
       throw orderChanged(what, true);
@@ -246,6 +257,10 @@ function isSameCall(call: Call, { kind, name, signal }: Entry): boolean {
 /** What finds a call without its place: its position in its turn, and the call that it follows at once. */
 function keysOf({ isLoose, position, follows, from }: Mark, after: number): string[] {
   return [...(isLoose ? [] : [`turn ${after} ${position}`]), ...(follows ? [`from ${from}`] : [])];
+}
+
+function placeOf(previous: string, { kind, name, path }: Made, args: string): string {
+  return hash(JSON.stringify([previous, kind, name, path, args]), 12);
 }
 
 function fingerprintOf({ isLoose, isTwin, follows, place, ordinal, position, from, path, args }: Mark): string {

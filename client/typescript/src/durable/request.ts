@@ -15,6 +15,8 @@ export interface Recorder {
   readonly isCompat: boolean;
   /** True in a test of recorded calls. No other call is executed, and the attempt is suspended after the last entry. */
   readonly onlyReplays: boolean;
+  /** True if no hash of arguments may be recorded. That of a short value would reveal it. */
+  readonly hasHiddenValues: boolean;
   /** How long an entry is held back for a recorded call that does not come. */
   readonly patienceMs: number;
   now(): number;
@@ -36,7 +38,7 @@ export interface Request {
   readonly kind: CallKind;
   readonly name: string;
   /** Describes the arguments. */
-  readonly args?: string | undefined;
+  readonly args?: string;
   readonly undo?: string | undefined;
   /** Of a reply. */
   readonly signalId?: string | undefined;
