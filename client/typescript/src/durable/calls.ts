@@ -120,8 +120,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
         atMostOnce ||
         (undo !== undefined && attempt.isRepairable) ||
         (tidiesUp && !attempt.journal.entries.at(-1)?.tidiesUp),
-      // A hash of a short value would reveal it.
-      args: attempt.hasHiddenValues ? "" : describeArguments(args),
+      args: describeArguments(args),
       // The step may be executed later, but keeps the `AsyncLocalStorage` of its call.
       execute: AsyncResource.bind(execute),
       read(entry) {
@@ -197,7 +196,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       const add = "Add it to the option `children`, apply the workflow, and migrate this run";
       throw invalidStep(`\`${child}\` is not among the children of the run's definition. ${add}`);
     };
-    return { ...request, undo, check, args: attempt.hasHiddenValues ? "" : describeArguments([input]) };
+    return { ...request, undo, check, args: describeArguments([input]) };
   }
 
   return {
@@ -227,6 +226,11 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
         const signals = [names].flat().map((name) => nameOf(name, "a signal"));
         if (signals.length === 0 || signals.length > SIGNALS_MAX) {
           throw invalidStep(`ctx.receive has ${signals.length} names, expected 1 to ${SIGNALS_MAX}`);
+        }
+        const unknown = signals.find((name) => attempt.lacksSignal(name));
+        if (unknown) {
+          const remedy = "Add it, apply the workflow, and use `quorus runs migrate`";
+          throw invalidStep(`\`${unknown}\` is not among the \`signals\` of the run's definition. ${remedy}`);
         }
         const isOptions = typeof given === "object" && !(given instanceof Date);
         const { timeout, schema }: ReceiveOptions = isOptions ? given : { timeout: given };

@@ -80,7 +80,7 @@ export class Journal {
       if (this.#log.error instanceof TaskError) this.fail(this.#log.error);
       this.advance();
     });
-    this.#matcher = new Matcher(this.#log.calls);
+    this.#matcher = new Matcher(this.#log.calls, recorder.hasHiddenValues);
     this.#waits = new OpenWaits(recorder, this.#log);
     this.#replayed = this.#log.ends.length;
     if (this.#log.stopAfter !== undefined) this.#stop = "recorded";

@@ -62,7 +62,7 @@ class Journal:
         self._rules = Rules(
             job.journal, self._older or (), keeps_failures=self._has_journal, has_begins=self._has_begins
         )
-        self._marker = Marker(job.mask, job.key)
+        self._marker = Marker(job.mask, job.keys)
         self._lock = threading.RLock()
         self._pid = os.getpid()
         self._trace = _tracing.current()
@@ -126,7 +126,8 @@ class Journal:
             self._check(kind, name, undo)
             if is_once or is_started:
                 self.need_format(f"`{name}` is at most once" if is_once else "ctx.start_child is called")
-            call = Call(kind, name, self._marker.mark(self._origin(), given), undo, wait, is_started, is_once=is_once)
+            mark, *others = self._marker.marks(self._origin(), given, with_all_keys=self.lacks_calls)
+            call = Call(kind, name, mark, undo, wait, is_started, is_once=is_once, other_marks=others)
             call.reply_to = reply_to
             # The cluster learns from the first entry that the function tidies up.
             options = self._job.options
@@ -134,8 +135,7 @@ class Journal:
             is_needed = is_once or is_first or (options.repairable and bool(undo))
             call.needs_begin = has_effect and is_needed and self._has_begins
             self._rules.make(call)
-            if call.is_new and not call.begin:
-                self._check_definition(call)
+            self._check_definition(call)
             if is_started:
                 self._rules.start(call)
                 self._pump()
@@ -200,8 +200,13 @@ class Journal:
             self.fail("InvalidStep", f"`{undo}` undoes `{name}`, so declare it: @worker.task(undo=[{undo}])")
 
     def _check_definition(self, call: Call) -> None:
-        """Fail if a new call needs what the run's version of the workflow lacks."""
+        """Fail if a call needs what the run's version of the workflow lacks."""
         task, child = self._job.task, call.wait.child if call.wait else ""
+        for signal in call.wait.signals if call.wait and self._job.signals else ():
+            if signal not in self._job.signals:
+                self.fail("InvalidStep", f"`{signal}` is not among the `signals` of the workflow. {_MIGRATE}")
+        if call.begin or not call.is_new:
+            return
         if call.undo and not task.has_compensation:
             remedy = f'compensate: {{task: {{type: {task.type}.undo}}, with: "${{self.with}}"}}'
             self.fail(
@@ -563,7 +568,7 @@ class BlockingJournal(Journal):
 
 def check_readable(entry: Entry, job: Job) -> None:
     """Fail if a worker with keys has encrypted an entry, and this one has none. Another worker may have them."""
-    if not job.key and b"{{quorus.encrypted:" in (entry.value or NULL).data:
+    if not job.keys and b"{{quorus.encrypted:" in (entry.value or NULL).data:
         mark = Mark.unpack(entry.fingerprint)
         if mark and mark.has_keys:
             raise TaskError("DecryptionFailed", "the journal is encrypted, and this worker has no keys")
