@@ -26,20 +26,19 @@
 //! grace period. When the command ends by itself, processes that it left in its group are killed.
 //!
 //! The environment has the run, step, attempt, token and idempotency key (`QUORUS_...`). It also
-//! names two files to which a command may append:
+//! names files to which a command may append:
 //!
 //! | variable | a command appends |
 //! |---|---|
 //! | `QUORUS_USAGE_FILE` | what it has used, in lines such as `usd=0.25` |
 //! | `QUORUS_CHECKPOINT_FILE` | how far it is, a JSON value on a line. The last line is the checkpoint; the next attempt begins with it in its file |
+//! | `QUORUS_FAILURE` | before it fails, a JSON object with the `type`, `message`, `retryable` or `nothing_done` of the failure |
 
 use std::path::Path;
-use std::{
-    collections::BTreeMap, io, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, process::Stdio, time::Duration,
-};
+use std::{collections::BTreeMap, io, path::PathBuf, process::ExitStatus, process::Stdio, time::Duration};
 
 use quorus_sdk::{Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError};
-use quorus_secrets::{Cut, is_secret_variable};
+use quorus_secrets::is_secret_variable;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -50,11 +49,13 @@ use tokio::{
 };
 
 use super::{
-    capture::{Capture, Lines},
+    capture::Lines,
     checkpoint::CheckpointFile,
+    failure::{self, Named, verdict},
     output::{Streams, encrypt_copies},
     process::Process,
     results::{self, Before, Results},
+    scratch::TempFile,
     usage::UsageFile,
 };
 use crate::files::{FileError, Files, IN, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog, make_folders};
@@ -71,9 +72,6 @@ const PIPE_GRACE: Duration = Duration::from_millis(500);
 
 /// Time between two signs of progress while files are fetched or stored.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-
-/// Longest line of stderr in an error message, in characters. The details have more of stderr.
-const MESSAGE_LINE_MAX: usize = 300;
 
 /// Runs the script in `QUORUS_SCRIPT`. `ps` shows the arguments of a process to every user of the
 /// machine, and its environment only to its owner. So a script with secrets in it is no argument.
@@ -144,6 +142,8 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
     let mut usage = UsageFile::create().map_err(|error| not_started(&program, &error))?;
     let mut checkpoints = CheckpointFile::create(&context).map_err(|error| not_started(&program, &error))?;
     command.env("QUORUS_USAGE_FILE", usage.path()).env("QUORUS_CHECKPOINT_FILE", checkpoints.path());
+    let (failure_file, _) = TempFile::create("failure").map_err(|error| not_started(&program, &error))?;
+    command.env(failure::VARIABLE, failure_file.path());
     let began = Instant::now();
     let mut process = Process::spawn(&mut command).map_err(|error| not_started(&program, &error))?;
     let (stdin, stdout, stderr) = process.pipes();
@@ -214,8 +214,9 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
     for (name, value) in added {
         output[name] = value;
     }
+    let named = if status.success() { Named::default() } else { Named::read(&context, failure_file.path()) };
     match results.and(stored.map_err(TaskError::from)) {
-        Ok(_) => verdict(&context, status, &streams.stderr, output.into()),
+        Ok(_) => verdict(&context, status, &streams.stderr, named, output.into()),
         Err(error) => Err(error.details(output)),
     }
 }
@@ -396,18 +397,4 @@ async fn end(process: &mut Process, context: &TaskContext) -> io::Result<ExitSta
     context.log("the command has not stopped within its grace period, and is killed");
     process.kill();
     process.wait_for_group().await
-}
-
-pub(super) fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, output: Output) -> Result<Output, TaskError> {
-    let (kind, what) = match (status.code(), status.signal()) {
-        (Some(0), _) => return Ok(output),
-        (Some(code), _) => ("ExitCode", format!("exit code {code}")),
-        (None, signal) => ("Signal", format!("killed by signal {}", signal.unwrap_or_default())),
-    };
-    let text = context.without_decrypted(context.without_secrets(&err.text(), err.truncated().then_some(Cut::Start)));
-    let message = match text.lines().rev().find(|line| !line.trim().is_empty()).filter(|_| !context.encrypts("stderr")) {
-        Some(line) => format!("{what}: {}", quorus_rules::cut(line.trim(), MESSAGE_LINE_MAX)),
-        None => what,
-    };
-    Err(TaskError::failed(kind, message).details(output))
 }

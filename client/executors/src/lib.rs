@@ -11,6 +11,7 @@ mod capture;
 mod checkpoint;
 pub mod container;
 pub mod exec;
+mod failure;
 pub mod files;
 mod output;
 mod process;

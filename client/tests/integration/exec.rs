@@ -165,6 +165,21 @@ async fn an_exit_code_is_a_failure_with_the_last_line_and_the_whole_output() {
 }
 
 #[tokio::test]
+async fn a_command_names_its_failure_in_a_file() {
+    let with = |named: &str, code: u8| json!({"command": format!("cat >\"$QUORUS_FAILURE\"; echo said >&2; exit {code}"), "stdin": named});
+    let named = r#"{"type": "NoTable", "message": "there is no table x", "retryable": false, "nothing_done": true}"#;
+    let failure = fails(with(named, 3)).await;
+    assert_eq!((failure.r#type.as_str(), failure.message.as_str()), ("NoTable", "there is no table x"));
+    assert!(failure.non_retryable && failure.nothing_done);
+    assert_eq!(serde_json::from_slice::<Value>(&failure.details.unwrap().data).unwrap()["exit_code"], 3);
+    succeeds(with(named, 0)).await;
+    for unusable in ["{", r#"{"type": "QuorusTimeout", "nothing_done": true}"#, r#"{"retry": false}"#] {
+        let failure = fails(with(unusable, 3)).await;
+        assert_eq!((failure.r#type.as_str(), failure.message.as_str(), failure.nothing_done), ("ExitCode", "exit code 3: said", false));
+    }
+}
+
+#[tokio::test]
 async fn death_by_a_signal_is_told_apart() {
     let failure = fails(json!({"command": "kill -9 $$"})).await;
     assert_eq!((failure.r#type.as_str(), failure.message.as_str()), ("Signal", "killed by signal 9"));

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{job::Job, phase::Exit, runtime::Runtime};
 use crate::{
     capture::Lines,
-    exec::verdict,
+    failure::{Named, verdict},
     files::{Storage, WholeLog},
     output::Streams,
 };
@@ -122,7 +122,9 @@ impl<'c> Logs<'c> {
             mark_as_cut(&mut output, allows_cut);
         }
         match made {
-            Ok(_) => verdict(context, status, if is_joined { &streams.stdout_end } else { &streams.stderr }, output.into()),
+            Ok(_) => {
+                verdict(context, status, if is_joined { &streams.stdout_end } else { &streams.stderr }, Named::default(), output.into())
+            }
             Err(error) => Err(error.details(output)),
         }
     }
