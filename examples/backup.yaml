@@ -15,7 +15,7 @@ spec:
     - id: pack
       task: {type: exec, queue: backup, priority: 2}
       with:
-        stop_on_error: true
+        interpreter: bash
         command: |
           set -u
           mkdir -p "$TARGET"
@@ -40,6 +40,7 @@ spec:
       if: "has(input.keep) && input.keep > 0"
       task: {type: exec, queue: backup, priority: 5}
       with:
+        interpreter: bash
         command: 'ls -t "$TARGET"/backup-*.tar.gz | tail -n +$((KEEP + 1)) | xargs -r rm --'
         env: {TARGET: "${input.target}", KEEP: "${input.keep}"}
   output: {archive: "${input.target}/backup-${run.id}.tar.gz"}

@@ -39,6 +39,7 @@ spec:
       if: "steps.count.output.json > 0"
       task: {type: exec}
       with:
+        interpreter: bash
         command: "awk -F, '{ sum[$1] += $2 } END { for (region in sum) print region \",\" sum[region] }' | sort"
         stdin: "${steps.filter.output.stdout}"
 

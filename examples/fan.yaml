@@ -17,7 +17,7 @@ spec:
       description: Writes every sixth number of 1 to 60,000 to each of six files, largest first.
       task: {type: exec}
       with:
-        stop_on_error: true
+        interpreter: bash
         command: |
           set -u
           mkdir -p "$DIR"
@@ -35,7 +35,7 @@ spec:
       needs: [prepare]
       task: {type: exec}
       with: &sort
-        stop_on_error: true
+        interpreter: bash
         command: |
           set -u
           sleep 1
@@ -70,7 +70,7 @@ spec:
       needs: [part_1, part_2, part_3, part_4, part_5, part_6]
       task: {type: exec}
       with:
-        stop_on_error: true
+        interpreter: bash
         command: |
           if [ -e flaky.marker ]; then
             echo "the second try works"
@@ -96,7 +96,7 @@ spec:
       needs: [pause, total]
       task: {type: exec}
       with:
-        stop_on_error: true
+        interpreter: bash
         command: |
           set -u
           sort -nm part_?.sorted > merged.new

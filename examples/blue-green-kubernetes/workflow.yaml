@@ -47,7 +47,7 @@ spec:
         env: &apis
           OLD: "http://catalog-${steps.sets.output.old}.${input.namespace}/cgi-bin/api"
           NEW: "http://catalog-${steps.sets.output.new}.${input.namespace}/cgi-bin/api"
-        stop_on_error: true
+        interpreter: sh
         command: |
           wget -q -O /tmp/rows "$OLD/rows"
           wget -q -O - --post-file /tmp/rows "$NEW/rows"
@@ -58,12 +58,13 @@ spec:
       with:
         image: "${input.image}"
         env: *apis
-        stop_on_error: true
+        interpreter: sh
         command: |
           wget -q -O /tmp/old "$OLD/prices"
           wget -q -O /tmp/new "$NEW/prices"
           diff /tmp/old /tmp/new >&2
-          sha256sum </tmp/new | cut -d ' ' -f 1
+          sha256sum </tmp/new >/tmp/sum
+          cut -d ' ' -f 1 /tmp/sum
       retry: {max_attempts: 1}
     - id: smoke
       needs: [checksum]
@@ -71,7 +72,7 @@ spec:
       with:
         image: "${input.image}"
         env: *apis
-        stop_on_error: true
+        interpreter: sh
         command: |
           wget -q -O - "$NEW/prices/tea" | grep -E '^[0-9]+\.[0-9]{2} '
           wget -q -O - "$NEW/prices/nothing" 2>&1 | grep 404
@@ -96,7 +97,7 @@ spec:
             with:
               image: "${input.image}"
               env: {API: "http://catalog.${input.namespace}/cgi-bin/api", SET: "${steps.sets.output.new}"}
-              stop_on_error: true
+              interpreter: sh
               command: |
                 for _ in $(seq 100); do
                   wget -q -O - "$API/prices/tea" >>/tmp/answers

@@ -25,13 +25,13 @@ spec:
       # The schedule tries again.
       retry: {max_attempts: 1}
       with:
-        stop_on_error: true
+        interpreter: bash
         env: {GIT_TERMINAL_PROMPT: "0", MAX_DELETIONS: "${input.max_deletions}"}
         command: |
           dir=$(mktemp -d)
           trap 'rm -rf "$dir"' EXIT
 
-          # The last line on stderr becomes the message of a failure, so the first error is repeated there, after its place.
+          # An error at the end of stderr becomes the message of a failure, so the first one is repeated there, after its place.
           run() {
             status=0
             "$@" 2>"$dir/errors" || status=$?

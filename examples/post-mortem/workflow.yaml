@@ -54,7 +54,7 @@ spec:
             history: "${steps.history.output.files}"
             logs: "${steps.logs.status == 'succeeded' ? steps.logs.output.files : {}}"
             metrics: "${steps.metrics.status == 'succeeded' ? steps.metrics.output.files : {}}"
-        stop_on_error: true
+        interpreter: bash
         command: |
           for file in in/*/*; do
             curl -fsS --upload-file "$file" --url "${input.api}/tickets/${steps.ticket.output.body.id}/attachments/"

@@ -18,7 +18,7 @@ spec:
       pace: {type: number, title: Pace, minimum: 0, maximum: 60, default: 0.3, description: The seconds that each action takes}
   timeout: 3d
   defaults:
-    exec: {stop_on_error: true}
+    exec: {interpreter: bash}
   steps:
     - id: build
       task: {type: exec}

@@ -2,13 +2,14 @@
 //!
 //! | input | meaning |
 //! |---|---|
-//! | `command` | a list is executed as it is, with numbers as their digits; a string is run by `sh -c` |
+//! | `command` | a list is executed as it is, with numbers as their digits; a string is a script |
+//! | `interpreter` | `bash`, `python` or `sh`, for a script. Default: `sh` |
 //! | `env` | added to the worker's environment, which is inherited without its secrets; `null` removes a variable |
 //! | `stdin` | what the command reads: a text as it is, any other value as JSON |
 //! | `workdir` | where it runs. Default: the step's folder if it has `files`, otherwise where the worker runs |
 //! | `files` | `in` names the [files](crate::files) that it needs, and `out` those that it makes |
 //! | `results` | small files that it writes, by name; the output has their values in `results` |
-//! | `stop_on_error` | true: the shell stops at the first command that fails (`sh -e`) |
+//! | `stop_on_error` | true: the shell stops at the first command that fails. Default: true with an `interpreter` |
 //! | `allow_truncated` | true: expressions may read streams that were cut |
 //!
 //! Output: `{exit_code, stdout, stderr, stdout_truncated, stderr_truncated, duration_ms}`, and
@@ -37,7 +38,8 @@
 use std::path::Path;
 use std::{collections::BTreeMap, io, path::PathBuf, process::ExitStatus, process::Stdio, time::Duration};
 
-use quorus_sdk::{Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError};
+use quorus_engine::is_timeout;
+use quorus_sdk::{CancelReason, Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError};
 use quorus_secrets::is_secret_variable;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -56,6 +58,7 @@ use super::{
     process::Process,
     results::{self, Before, Results},
     scratch::TempFile,
+    script::{self, Interpreter},
     usage::UsageFile,
 };
 use crate::files::{FileError, Files, IN, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog, make_folders};
@@ -72,10 +75,6 @@ const PIPE_GRACE: Duration = Duration::from_millis(500);
 
 /// Time between two signs of progress while files are fetched or stored.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-
-/// Runs the script in `QUORUS_SCRIPT`. `ps` shows the arguments of a process to every user of the
-/// machine, and its environment only to its owner. So a script with secrets in it is no argument.
-pub(super) const SCRIPT_FROM_VARIABLE: &str = "eval \"unset QUORUS_SCRIPT\n$QUORUS_SCRIPT\"";
 
 /// Settings of the executor.
 #[derive(Clone, Copy, Debug)]
@@ -99,8 +98,8 @@ struct Input {
     env: BTreeMap<String, Value>,
     stdin: Option<Value>,
     workdir: Option<PathBuf>,
-    #[serde(default)]
-    stop_on_error: bool,
+    interpreter: Option<Interpreter>,
+    stop_on_error: Option<bool>,
     #[serde(default)]
     allow_truncated: bool,
     files: Option<Files>,
@@ -189,8 +188,10 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
     usage.read(&context, true);
     checkpoints.finish(&context).await;
     let status = status.map_err(|error| TaskError::failed("ProcessLost", error.to_string()))?;
-    let (duration, is_cancelled) = (began.elapsed(), !status.success() && context.cancellation().is_some());
-    let results = before.filter(|_| status.success()).map(|before| input.results.values(before.read_new())).transpose();
+    let (duration, is_cancelled) = (began.elapsed(), !status.success() && is_cancelled(&context));
+    let contents = before.filter(|_| !is_cancelled).map(Before::read_new);
+    let results = contents.clone().filter(|_| status.success()).map(|contents| input.results.values(contents)).transpose();
+    let values = results.clone().ok().flatten().or_else(|| Some(input.results.kept(&context, contents?)));
     let stored = match (&storage, &input.files, &folder) {
         (Some(storage), Some(files), Some(folder)) if status.success() => {
             store_outputs(&context, files, storage, folder, false).await.map(Some)
@@ -205,9 +206,8 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
         return Err(TaskError::Cancelled { nothing_done: false });
     }
     let files = stored.as_ref().ok().and_then(Option::as_ref);
-    let added = [("files", json!(files)), ("log", json!(log)), ("results", json!(results.as_ref().ok()))]
-        .into_iter()
-        .filter(|(_, value)| !value.is_null());
+    let added =
+        [("files", json!(files)), ("log", json!(log)), ("results", json!(values))].into_iter().filter(|(_, value)| !value.is_null());
     let added: Vec<(&str, Value)> = added.collect();
     streams.reserve(added.iter().map(|(_, value)| value.to_string().len()).sum());
     let mut output = streams.output(&context, status, duration, input.allow_truncated || capture_bytes.is_some());
@@ -219,6 +219,12 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
         Ok(_) => verdict(&context, status, &streams.stderr, named, output.into()),
         Err(error) => Err(error.details(output)),
     }
+}
+
+/// True if the attempt was told to stop, and nobody will read what it has made. After a timeout, the engine takes the details of
+/// the reported failure for those of the timeout.
+pub(super) fn is_cancelled(context: &TaskContext) -> bool {
+    context.cancellation().is_some_and(|cancellation| !matches!(&cancellation.reason, CancelReason::Requested(why) if is_timeout(why)))
 }
 
 /// Makes the step's folder with its inputs. `None` for a step without files.
@@ -276,14 +282,11 @@ pub(super) async fn with_progress<T>(context: &TaskContext, transfer: impl Futur
 fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), TaskError> {
     let (mut command, program) = match &input.command {
         CommandLine::Shell(line) => {
-            let mut command = Command::new("sh");
-            command.args(input.stop_on_error.then_some("-e"));
-            if context.without_secrets(line, None) == *line {
-                command.arg("-c").arg(line);
-            } else {
-                command.arg("-c").arg(SCRIPT_FROM_VARIABLE).env("QUORUS_SCRIPT", line);
-            }
-            (command, "sh".to_owned())
+            let has_secret = context.without_secrets(line, None) != *line;
+            let script = script::invocation(line, input.interpreter, input.stop_on_error, has_secret).map_err(TaskError::invalid_input)?;
+            let mut command = Command::new(&script.words[0]);
+            command.args(&script.words[1..]).envs(script.variable.map(|text| (script::VARIABLE, text)));
+            (command, script.words[0].clone())
         }
         CommandLine::Argv(argv) => {
             let argv = argv.iter().enumerate().map(|(index, value)| argument(index, value)).collect::<Result<Vec<_>, _>>()?;

@@ -12,7 +12,7 @@ use quorus_sdk::{Output, TaskContext, TaskError};
 use quorus_secrets::Cut;
 use serde::Deserialize;
 
-use super::capture::Capture;
+use super::{capture::Capture, script::STOPPED_AT};
 
 /// The variable with the file in which a command can name its failure.
 pub(super) const VARIABLE: &str = "QUORUS_FAILURE";
@@ -87,7 +87,11 @@ pub(super) fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, 
     // A command usually says the same in the file as on stderr.
     if !context.encrypts("stderr") {
         let text = context.without_decrypted(context.without_secrets(&err.text(), err.truncated().then_some(Cut::Start)));
-        if let Some(line) = cause(&text) {
+        let stopped = text.trim_end().rsplit_once(STOPPED_AT).and_then(|(before, line)| Some((before, line.parse::<u32>().ok()?)));
+        if let Some((_, line)) = stopped {
+            what = format!("{what} at line {line}");
+        }
+        if let Some(line) = cause(stopped.map_or(&text, |(before, _)| before)) {
             what = format!("{what}: {}", quorus_rules::cut(line, MESSAGE_LINE_MAX));
         }
         what = named.message.filter(|message| !message.trim().is_empty()).unwrap_or(what);

@@ -18,6 +18,7 @@ mod process;
 pub mod replay;
 mod results;
 mod scratch;
+mod script;
 mod usage;
 
 pub use exec::{Exec, exec};

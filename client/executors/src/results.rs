@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorus_rules::PayloadFault;
-use quorus_sdk::TaskError;
+use quorus_sdk::{TaskContext, TaskError};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
@@ -94,6 +94,27 @@ impl Results {
             return Err(TaskError::failed("InvalidResult", format!("one of the results {TOO_LARGE}")).non_retryable());
         }
         Ok(values)
+    }
+
+    /// The results of a command that has failed. One that can't be used is only logged, because it must not hide that failure.
+    pub(super) fn kept(&self, context: &TaskContext, mut contents: Contents) -> Value {
+        let (mut values, mut room) = (Map::new(), RESULTS_BYTES_MAX);
+        for (name, wanted) in &self.0 {
+            let content = contents.remove_entry(name).filter(|(_, content)| *content != Ok(None));
+            if content.is_none() && wanted.default.is_none() {
+                continue;
+            }
+            let value = Self([(name.clone(), wanted.clone())].into()).values(content.into_iter().collect());
+            match value.map(|value| (room.checked_sub(value.to_string().len()), value)) {
+                Ok((Some(left), mut value)) => {
+                    room = left;
+                    values.insert(name.clone(), value[name].take());
+                }
+                Ok((None, _)) => context.log(format!("the result `{name}` is not kept: it {TOO_LARGE}")),
+                Err(error) => context.log(format!("a result is not kept: {error}")),
+            }
+        }
+        values.into()
     }
 }
 

@@ -291,6 +291,33 @@ async fn a_script_can_stop_at_its_first_failing_line() {
 }
 
 #[tokio::test]
+async fn bash_stops_at_a_failed_line_or_pipe_and_names_it() {
+    let bash = |command: &str| json!({"interpreter": "bash", "command": command});
+    for (command, message) in [
+        ("# dump\n(echo 'error: down' >&2; exit 3) | cat\necho never", "exit code 3 at line 2: error: down"),
+        ("echo\necho\n[[ a == b ]]\necho never", "exit code 1 at line 3"),
+        ("a=$(false; echo never)", "exit code 1 at line 1"),
+        ("f() {\n  false\n}\nf", "exit code 1 at line 2"),
+    ] {
+        assert_eq!(fails(bash(command)).await.message, message);
+    }
+    assert_eq!(succeeds(bash("false || true; set +e; false; true")).await["stderr"], "");
+    succeeds(json!({"interpreter": "bash", "command": "false; false | true", "stop_on_error": false})).await;
+    assert_eq!(fails(json!({"interpreter": "ruby", "command": "true"})).await.r#type, "InvalidInput");
+}
+
+#[tokio::test]
+async fn a_failed_command_keeps_the_results_that_it_has_written() {
+    let results = json!({"finding": {}, "broken": {"json": true}, "missing": {}, "note": {"default": "none"}});
+    for (end, kind) in [("exit 1", "ExitCode"), ("exit 0", "InvalidResult")] {
+        let command = format!("cd \"$QUORUS_RESULTS\"; echo weak | tee broken >finding; {end}");
+        let failure = fails(json!({"command": command, "results": results})).await;
+        let details: Value = serde_json::from_slice(&failure.details.unwrap().data).unwrap();
+        assert_eq!((failure.r#type.as_str(), &details["results"]), (kind, &json!({"finding": "weak", "note": "none"})));
+    }
+}
+
+#[tokio::test]
 async fn what_the_command_leaves_behind_does_not_hold_the_attempt() {
     let output = succeeds(json!({"command": "sleep 1000 & echo started"})).await;
     assert_eq!(output["stdout"], "started\n");

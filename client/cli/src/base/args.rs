@@ -99,6 +99,9 @@ pub(crate) struct Globals {
     /// Fields to encrypt before they are sent; . for whole values [default: those of the context]
     #[arg(long, global = true, env = "QUORUS_ENCRYPT", value_delimiter = ',', value_name = "LIST", hide_env_values = true)]
     pub(crate) encrypt: Vec<String>,
+    /// True if `encrypt` comes from the context.
+    #[arg(skip)]
+    pub(crate) is_encrypt_of_context: bool,
     /// What `keys` and `encrypt` say, once the keys are loaded.
     #[arg(skip)]
     pub(crate) encryption: Option<Encryption>,
@@ -212,6 +215,7 @@ impl Globals {
                     }
                     if self.encrypt.is_empty() {
                         self.encrypt.clone_from(&context.encrypt);
+                        self.is_encrypt_of_context = true;
                     }
                 }
                 if self.namespace.is_none() {

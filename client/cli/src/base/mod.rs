@@ -4,6 +4,7 @@ pub(crate) mod answered;
 pub(crate) mod args;
 pub(crate) mod client;
 pub(crate) mod console;
+pub(crate) mod encrypted;
 pub(crate) mod failure;
 pub(crate) mod help;
 pub(crate) mod input;

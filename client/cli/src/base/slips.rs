@@ -14,6 +14,9 @@ const SUGGESTIONS_MAX: usize = 3;
 /// Commands of `quorusd` that people look for here.
 const OF_QUORUSD: [&str; 6] = ["accept-copy", "backup verify", "dev", "recover", "serve", "trust adopt"];
 
+const SECRET_VALUES: &str = "the cluster stores no values of secrets. For `${secrets.db_password}`, start the worker with the variable \
+    QUORUS_SECRET_DB_PASSWORD, or with the file db_password in its --secrets-dir. For an `http` step, give the variable to the nodes";
+
 /// A suggestion what to type instead. `None` if there is none. `arguments` are those after the
 /// program's name.
 pub(crate) fn hint(error: &clap::Error, cli: &Command, arguments: &[String]) -> Option<String> {
@@ -40,6 +43,9 @@ pub(crate) fn hint(error: &clap::Error, cli: &Command, arguments: &[String]) -> 
             let is_typed = |command: &&&str| command.split(' ').next_back() == Some(given) && typed.contains(&format!(" {command} "));
             if let Some(command) = OF_QUORUSD.iter().find(is_typed) {
                 return Some(format!("did you mean `quorusd {command}`?"));
+            }
+            if ["set", "add", "create", "put"].iter().any(|verb| given == *verb && typed.contains(&format!(" secrets {verb} "))) {
+                return Some(SECRET_VALUES.to_owned());
             }
             let mut all = Vec::new();
             paths(cli, "quorus", &mut all);

@@ -2,11 +2,12 @@
 
 use anstyle::{AnsiColor, Style};
 use quorus_language::Severity;
-use quorus_sdk::exit_code;
+use quorus_sdk::{Client, exit_code, v1};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::{
+    apply::commit,
     definition::{Latest, Name, Resource},
     set, source, templates,
 };
@@ -66,6 +67,11 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
         };
         let mut value = json!({"kind": kind.noun, "name": name, "change": change, "diff": diff});
         text.push_str(&coloured(&diff));
+        if !diff.is_empty() && matches!(kind.noun, "trigger" | "schedule") {
+            let notes = consequences(&client, resource, args, globals).await;
+            text.extend(notes.iter().map(|note| format!("# {note}\n")));
+            value["sets_off"] = json!(notes);
+        }
         if let Some(behind) = templates::behind(&client, resource, &named).await.map_err(failed)? {
             text.extend(
                 behind.iter().map(|workflow| format!("# workflow {workflow} is behind: it has an older copy of template {name}\n")),
@@ -88,6 +94,23 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
         term::print_as(globals, || json!({"different": different, "definitions": Value::Array(values)}), String::new)?;
     }
     if different { Err(Failure::silent(exit_code::ERROR)) } else { Ok(()) }
+}
+
+/// What the change of a definition will set off. The cluster tells only those who may apply it.
+async fn consequences(client: &Client, resource: &Resource, args: &Args, globals: &Globals) -> Vec<String> {
+    let commit = v1::Commit { take_over: true, ..commit::of(std::slice::from_ref(resource), args.set.as_deref(), globals) };
+    let plan = commit::plan(client, &commit, false).await.ok().flatten();
+    match plan.as_ref().and_then(|plan| plan.changes.first()).filter(|change| change.refusal.is_none()) {
+        Some(change) => commit::consequences(change).collect(),
+        None => {
+            let Name { kind, name, .. } = resource.name();
+            term::remark(
+                globals,
+                &format!("the cluster does not say what the change of {kind} {name} sets off; see `quorus apply --dry-run`"),
+            );
+            Vec::new()
+        }
+    }
 }
 
 /// The differences between the cluster's definition and a new one, as a unified diff. Empty if

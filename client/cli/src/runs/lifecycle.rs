@@ -297,6 +297,7 @@ async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), 
         return Err(Failure::usage("--input is for the run that --start starts").hint("the value of the signal is given with --payload"));
     }
     let payload = self::payload("--payload", args.payload.as_deref())?;
+    crate::base::encrypted::warn_of_missing(globals, "the payload", payload.as_ref());
     let signal_id = args.signal_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     let unclear = |error| repeat::unclear(error, "--signal-id", &signal_id);
     let Some(workflow) = args.start else {
@@ -305,6 +306,7 @@ async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), 
         return changed(globals, &client.signal_run(request).await.map_err(unclear)?);
     };
     let input = input::payload(args.input.read()?.json_for(client, globals, &workflow, 0).await?);
+    crate::base::encrypted::warn_of_missing(globals, "the input", input.as_ref());
     // Use the signal's id as the request id, too. So a repeated command neither starts a second run
     // nor sends a second signal.
     let request_id = signal_id.clone();

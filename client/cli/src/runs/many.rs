@@ -95,6 +95,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
 
 async fn signal(globals: &Globals, args: Signal) -> Result<(), Failure> {
     let payload = payload("--payload", args.payload.as_deref())?;
+    crate::base::encrypted::warn_of_missing(globals, "the payload", payload.as_ref());
     let signal_id = args.signal_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     let verb = Verb::of_runs("signal-many", "signalled", "status=open");
     bulk::each(globals, args.targets, verb, |client, run| {

@@ -128,14 +128,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         (request.workflow, request.namespace) = (metadata.name, metadata.namespace);
         request.min_revision = apply::apply(&client, globals, loaded).await?.revision;
     }
-    if let (Some(encryption), Some(input)) = (&globals.encryption, &request.input)
-        && encryption.misses_fields(input)
-    {
-        term::remark(
-            globals,
-            "warning: the input has none of the fields that are to be encrypted, so all of it can be read in the cluster",
-        );
-    }
+    crate::base::encrypted::warn_of_missing(globals, "the input", request.input.as_ref());
     let (workflow, request_id, input) = (request.workflow.clone(), request.request_id.clone(), request.input.clone());
     let answer = match dry_run::start(&client, request, args.dry_run).await {
         Ok(answer) => answer,

@@ -241,6 +241,7 @@ fn builder(common: &Common, globals: &Globals, default_queue: &str) -> Result<Wo
     builder = common.price.iter().cloned().fold(builder, WorkerBuilder::price);
     builder = builder.secrets(Secrets::with_folder(common.secrets_dir.clone()));
     if let Some(encryption) = &globals.encryption {
+        crate::base::encrypted::warn_for_commands(globals);
         builder = builder.encryption(encryption.clone());
     }
     if let Some(path) = &common.ledger {

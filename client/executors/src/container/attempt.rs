@@ -22,7 +22,7 @@ use super::{
     volumes::CLUSTER_LABEL,
 };
 use crate::{
-    exec::{kept_after_failure, with_progress},
+    exec::{is_cancelled, kept_after_failure, with_progress},
     files::Storage,
     output::encrypt_copies,
 };
@@ -355,6 +355,7 @@ impl Attempt {
     async fn finish(&self, end: End, mut logs: Logs<'_>) -> Result<Output, TaskError> {
         let (runtime, job) = (&self.shared.runtime, &self.job);
         let has_succeeded = matches!(end, End::Exited(Exit { code: 0, .. }));
+        let has_run = !matches!(end, End::CopyFailed { .. });
         let (exit, failure) = match (end, runtime) {
             (End::Exited(exit), _) => (Some(exit), None),
             (End::Failed(error, exit), _) => (exit, Some(error)),
@@ -372,25 +373,36 @@ impl Attempt {
                 sleep(backoff.failed()).await;
             }
         }
-        let made = match failure {
-            Some(error) => Err(error),
-            _ if job.files.outputs.is_empty() && job.results.is_empty() => Ok(Vec::new()),
-            _ if has_succeeded => runtime.outputs(self).await.and_then(|(files, contents)| {
-                let files = (!job.files.outputs.is_empty()).then_some(("files", files));
-                let results = (!job.results.is_empty()).then(|| job.results.values(contents)).transpose()?;
-                Ok(files.into_iter().chain(results.map(|results| ("results", results))).collect())
-            }),
-            _ if self.context.cancellation().is_none() => {
-                let kept = kept_after_failure(&self.context, runtime.kept_outputs(self).await);
-                Ok(Vec::from_iter(kept.map(|files| ("files", serde_json::json!(files)))))
+        let (mut made, mut failure) = (Vec::new(), failure);
+        let is_wanted = !job.files.outputs.is_empty() || !job.results.is_empty();
+        if is_wanted && has_succeeded {
+            failure = self.add_outputs(&mut made).await.err();
+        } else if is_wanted && has_run && exit.is_some_and(|exit| exit != Exit::UNKNOWN) && !is_cancelled(&self.context) {
+            let (files, contents) = runtime.kept_outputs(self).await;
+            made.extend(kept_after_failure(&self.context, files).map(|files| ("files", serde_json::json!(files))));
+            match contents {
+                _ if job.results.is_empty() => {}
+                Ok(contents) => made.push(("results", job.results.kept(&self.context, contents))),
+                Err(error) => self.context.log(format!("the results of the failed command are not kept: {error}")),
             }
-            _ => Ok(Vec::new()),
-        };
+        }
         let result = match exit {
-            Some(exit) => logs.result(exit, read, made, job.allows_cut).await,
-            None => Err(made.err().unwrap_or_else(|| runtime.lost(job))),
+            Some(exit) => logs.result(exit, read, (made, failure), job.allows_cut).await,
+            None => Err(failure.unwrap_or_else(|| runtime.lost(job))),
         };
-        result.map_err(|error| if self.context.cancellation().is_some() { CANCELLED } else { error })
+        result.map_err(|error| if is_cancelled(&self.context) { CANCELLED } else { error })
+    }
+
+    /// Adds the files and the results of a command that has succeeded. If a result can't be used, the others are still added.
+    async fn add_outputs(&self, made: &mut Vec<(&'static str, serde_json::Value)>) -> Result<(), TaskError> {
+        let (job, (files, contents)) = (&self.job, self.shared.runtime.outputs(self).await?);
+        made.extend((!job.files.outputs.is_empty()).then_some(("files", files)));
+        if job.results.is_empty() {
+            return Ok(());
+        }
+        let values = job.results.values(contents.clone());
+        made.push(("results", values.clone().unwrap_or_else(|_| job.results.kept(&self.context, contents))));
+        values.map(drop)
     }
 }
 

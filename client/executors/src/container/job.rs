@@ -13,8 +13,9 @@ use super::images::{ImagePattern, is_image};
 use super::volumes::{NAMESPACE_LABEL, RUN_ID_LABEL, RUN_LABEL, STEP_LABEL};
 use crate::results::{self, Results};
 use crate::{
-    exec::{CommandLine, SCRIPT_FROM_VARIABLE},
+    exec::CommandLine,
     files::{Files, IN, OUT},
+    script::{self, Interpreter},
 };
 
 /// The folder in the container that has `in` and `out`.
@@ -60,8 +61,8 @@ pub(super) struct Input {
     results: Results,
     profiles: Option<Vec<String>>,
     volume: Option<String>,
-    #[serde(default)]
-    stop_on_error: bool,
+    interpreter: Option<Interpreter>,
+    stop_on_error: Option<bool>,
     #[serde(default)]
     allow_truncated: bool,
 }
@@ -113,12 +114,12 @@ impl Job {
             Some(CommandLine::Shell(_)) if input.args.is_some() => {
                 return Err(TaskError::invalid_input("a `command` that is a text has no `args`; write it as a list"));
             }
-            Some(CommandLine::Shell(mut script)) => {
-                check_word("command", &script)?;
-                if has_secret(&script) {
-                    env.insert("QUORUS_SCRIPT".to_owned(), std::mem::replace(&mut script, SCRIPT_FROM_VARIABLE.to_owned()));
-                }
-                vec!["sh".to_owned(), if input.stop_on_error { "-ec" } else { "-c" }.to_owned(), script]
+            Some(CommandLine::Shell(text)) => {
+                let script = script::invocation(&text, input.interpreter, input.stop_on_error, has_secret(&text));
+                let script = script.map_err(TaskError::invalid_input)?;
+                script.words.iter().chain(&script.variable).try_for_each(|word| check_word("command", word))?;
+                env.extend(script.variable.map(|text| (script::VARIABLE.to_owned(), text)));
+                script.words
             }
         };
         if input.workdir.as_ref().is_some_and(|workdir| !workdir.starts_with('/')) {
@@ -382,7 +383,7 @@ pub(super) mod tests {
     #[test]
     fn a_script_with_a_secret_is_no_argument_of_its_container() {
         let job = job(json!({"image": "debian:12", "command": "login s3cret", "stop_on_error": true, "cpu": 0.5})).unwrap();
-        assert_eq!(job.command, ["sh", "-ec", SCRIPT_FROM_VARIABLE]);
+        assert_eq!(job.command, ["sh", "-ec", script::FROM_VARIABLE]);
         assert_eq!(job.env["QUORUS_SCRIPT"], "login s3cret");
         assert_eq!((job.cpu, job.memory), (Some(500), Some(1 << 30)), "the limit is the default");
     }

@@ -95,21 +95,21 @@ impl<'c> Logs<'c> {
     }
 
     /// Makes the output of the task, or the details of its failure. `reading` is the result of the last reading.
-    /// `made` has further members of the output, or a failure, which takes precedence over the exit code.
+    /// `made` has further members of the output. A `failure` takes precedence over the exit code.
     pub(super) async fn result(
         self,
         exit: Exit,
         reading: Result<(), String>,
-        made: Result<Vec<(&'static str, Value)>, TaskError>,
+        (made, failure): (Vec<(&'static str, Value)>, Option<TaskError>),
         allows_cut: bool,
     ) -> Result<Output, TaskError> {
         let Self { context, mut streams, whole, mut stdout, mut stderr, is_joined } = self;
         stdout.1.flush(|line, is_cut| context.log_from("stdout", line, is_cut));
         stderr.1.flush(|line, is_cut| context.log_from("stderr", line, is_cut));
         let log = whole.keep().await.map(|log| json!(log));
-        let added: Vec<_> = made.iter().flatten().cloned().chain(log.map(|log| ("log", log))).collect();
+        let added: Vec<_> = made.into_iter().chain(log.map(|log| ("log", log))).collect();
         streams.reserve(added.iter().map(|(_, value)| value.to_string().len()).sum());
-        let has_failed = exit.code != 0 || made.is_err();
+        let has_failed = exit.code != 0 || failure.is_some();
         let status = ExitStatus::from_raw(if has_failed { exit.code.clamp(1, 255) << 8 } else { 0 });
         let mut output = streams.output(context, status, exit.duration, allows_cut);
         output["exit_code"] = exit.code.into();
@@ -121,11 +121,11 @@ impl<'c> Logs<'c> {
             context.log(format!("lines of the container's log may be missing or repeated: {why}"));
             mark_as_cut(&mut output, allows_cut);
         }
-        match made {
-            Ok(_) => {
+        match failure {
+            None => {
                 verdict(context, status, if is_joined { &streams.stdout_end } else { &streams.stderr }, Named::default(), output.into())
             }
-            Err(error) => Err(error.details(output)),
+            Some(error) => Err(error.details(output)),
         }
     }
 }

@@ -14,6 +14,9 @@ use super::{
 };
 use crate::{files::StoredFile, results::Contents};
 
+/// The files and the results of a command that has failed.
+pub(super) type Kept = (Result<BTreeMap<String, StoredFile>, TaskError>, Result<Contents, TaskError>);
+
 #[derive(Debug)]
 pub(super) enum Runtime {
     Engine(Engine),
@@ -85,10 +88,10 @@ impl Runtime {
         }
     }
 
-    /// After the command has failed: the outputs that it has made.
-    pub(super) async fn kept_outputs(&self, attempt: &Attempt) -> Result<BTreeMap<String, StoredFile>, TaskError> {
+    /// After the command has failed: the outputs that it has made, and the contents of its results.
+    pub(super) async fn kept_outputs(&self, attempt: &Attempt) -> Kept {
         match self {
-            Self::Engine(engine) => engine.outputs(attempt, true).await,
+            Self::Engine(engine) => (engine.outputs(attempt, true).await, engine.results(&attempt.job).await),
             Self::Pods(pods) => pods.kept_outputs(&attempt.job, &attempt.context).await,
         }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod calendars;
 pub(crate) mod commit;
+mod consequences;
 pub(crate) mod kind;
 pub(crate) mod notifier_service;
 pub(crate) mod policy_service;

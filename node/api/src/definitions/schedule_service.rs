@@ -401,7 +401,7 @@ impl Checked {
 
     /// Judges the schedule among the workflows and calendars of `state`. Returns the warnings.
     pub(super) fn judge(&mut self, context: &ServiceContext, state: &Draft<'_>) -> Result<Vec<v1::Problem>, Status> {
-        let Self { key, schedule, definition, .. } = self;
+        let Self { key, schedule, definition, apply } = self;
         let book = &state.resources;
         definition.leave_out(|name| book.calendars.get(name).map(|calendar| calendar.resource.clone()));
         if let Some(problem) = schedule::never_fires(schedule, definition, context.clock.now()) {
@@ -429,6 +429,12 @@ impl Checked {
         for (index, name) in definition.not_on.iter().enumerate().filter(|(_, name)| !book.calendars.contains_key(*name)) {
             let message = format!("calendar `{name}` is not applied yet; the schedule fires on its days until it is");
             problems.push(quorus_language::Problem::error(format!("spec.not_on[{index}]"), "unknown-calendar", message));
+        }
+        if let Some(known) =
+            context.system.schedule(key).map_err(|error| errors::internal(&error))?.filter(|known| known.digest != apply.digest)
+            && let Ok((_, old)) = context.system.schedule_definition(known.definition.clone())
+        {
+            problems.extend(super::consequences::of_schedule(&known, &old, definition, context.clock.now()));
         }
         Ok(problems.into_iter().map(|problem| v1::Problem { warning: true, ..resource::wire(problem) }).collect())
     }

@@ -378,7 +378,19 @@ impl Checked {
             let message = "whoever reaches the HTTP port can start or signal runs";
             warnings.push(quorus_language::Problem::error("spec.auth.unsigned", "unsigned", message));
         }
+        warnings.extend(self.consequences(context)?);
         Ok(warnings.into_iter().map(|problem| resource::wire(problem.as_warning())).collect())
+    }
+
+    fn consequences(&self, context: &ServiceContext) -> Result<Vec<quorus_language::Problem>, Status> {
+        let ApplyTrigger { namespace, name, definition, digest, .. } = &self.apply;
+        let known = context.system.trigger(namespace, name).map_err(|error| errors::internal(&error))?;
+        if known.as_ref().is_some_and(|known| known.digest == *digest) {
+            return Ok(Vec::new());
+        }
+        let spec = |bytes| trigger::decode(bytes).ok().and_then(|(trigger, _)| trigger.spec);
+        let old = known.as_ref().and_then(|known| spec(known.definition.clone()));
+        Ok(super::consequences::of_trigger(known.as_ref().zip(old.as_ref()), &spec(definition.clone()).unwrap_or_default()))
     }
 }
 

@@ -66,6 +66,13 @@ impl Checked {
         warnings.extend(recursion::warnings(context, state, &self.plan));
         warnings.extend(labels::warnings(&self.plan.labels));
         let limits: BTreeSet<_> = self.plan.steps.iter().flat_map(|step| &step.limits).collect();
+        for name in limits.iter().filter(|name| !state.flow.limits.contains_key(**name)) {
+            let message = format!("there is no limit `{name}`, so nothing limits the steps of workflow {} that name it", self.plan.name);
+            let problem = quorus_language::Problem::error("spec.steps", "unknown-limit", message);
+            warnings.push(resource::wire(
+                problem.with_hint("apply a `Limit` with this name; `quorus limits list` shows those that exist").as_warning(),
+            ));
+        }
         for limit in limits.into_iter().filter_map(|name| Some(&state.flow.limits.get(name)?.limit)) {
             let message = match limit.refusal(&self.plan.namespace, state.flow.strict_rules) {
                 Some(why) => format!("{why}, so the steps of workflow {} that name it fail", self.plan.name),

@@ -9,7 +9,7 @@ pub(crate) mod stored_message;
 
 pub use quorus_rules::PayloadFault;
 pub use redact::{REDACTED, has_write_only, redact, without_write_only};
-pub use stored_message::{denying_policies, failed_step, message_of_child, why_stopped_at, with_failed_step};
+pub use stored_message::{denying_policies, failed_step, is_timeout, message_of_child, why_stopped_at, with_failed_step};
 
 /// A value that belongs to users, such as an input or an output. Expressions can read it only if
 /// its encoding is `json`.

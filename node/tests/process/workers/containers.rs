@@ -156,6 +156,11 @@ async fn containers_pass_files_and_their_failures_have_types() {
         let failure = setup.ends(kind, RunStatus::Failed).await.failure.unwrap();
         assert_eq!(failure.r#type, kind, "{}", failure.message);
     }
+    let scan = "echo weak >$QUORUS_RESULTS/finding\ncat missing\necho never";
+    setup.start_run("any", "scan", &json!({"image": IMAGE, "interpreter": "sh", "command": scan, "results": {"finding": {}, "other": {}}}));
+    let details = runs::step(&setup.ends("scan", RunStatus::Failed).await, "only").failure.clone().unwrap().details.unwrap();
+    let details: Value = serde_json::from_slice(&details.data).unwrap();
+    assert_eq!((&details["results"], &details["exit_code"]), (&json!({"finding": "weak"}), &json!(1)));
     assert!(setup.logs("OutOfMemory").contains("loading"));
     setup.nothing_is_left().await;
 }

@@ -8,6 +8,7 @@ pub mod flow;
 pub mod foreign_worker;
 pub mod once;
 mod pools;
+mod scripts;
 mod slots;
 mod slow_storage;
 mod stopping;

@@ -1,6 +1,6 @@
 //! Has the cluster apply all definitions of a command, or none.
 
-use quorus_language::applying::{Applied, Kind, pruning::OTHER_NAMESPACE};
+use quorus_language::applying::{Applied, Kind, SETS_OFF, pruning::OTHER_NAMESPACE};
 use quorus_sdk::{
     ApiError, Client, Error,
     v1::{self, DefinitionEffect as Effect},
@@ -54,6 +54,9 @@ pub(super) async fn run(
     let refusals = plan.changes.iter().enumerate().filter_map(|(position, change)| refusal(change, resources.get(position)));
     changes::report_all(refusals.collect())?;
     let planned = plan.changes.iter().map(planned).collect::<Result<Vec<_>, _>>()?;
+    for text in plan.changes.iter().flat_map(consequences) {
+        term::remark(globals, &format!("note: {text}"));
+    }
     if !changes::agree(args, globals, &planned)? {
         for (change, (name, ..)) in plan.changes.iter().zip(&planned) {
             term::warn(
@@ -126,7 +129,15 @@ fn refusal(change: &v1::DefinitionChange, resource: Option<&Resource>) -> Option
 }
 
 fn warnings(name: &Name, change: &v1::DefinitionChange) -> Vec<String> {
-    change.warnings.iter().filter_map(|warning| name.kind.warning(warning)).collect()
+    change.warnings.iter().filter(|warning| warning.code != SETS_OFF).filter_map(|warning| name.kind.warning(warning)).collect()
+}
+
+/// What a change will set off, each with the name of its definition.
+pub(crate) fn consequences(change: &v1::DefinitionChange) -> impl Iterator<Item = String> {
+    change.warnings.iter().filter(|warning| warning.code == SETS_OFF).map(|v1::Problem { message, hint, .. }| {
+        let separator = if hint.is_empty() { "" } else { "; " };
+        format!("{} {}: {message}{separator}{hint}", change.kind.to_lowercase(), change.name)
+    })
 }
 
 pub(crate) fn warn_of_set(globals: &Globals, warnings: &[v1::Problem]) {

@@ -9,6 +9,8 @@ spec:
     type: object
     properties:
       name: {type: string, default: world}
+  defaults:
+    exec: {interpreter: bash}   # a script stops at a failed line or pipe; see `quorus explain exec`
   steps:
     - id: greet
       task: {type: exec}

@@ -162,7 +162,7 @@ impl Common {
             merge(&mut pod, json!({"spec": {"volumes": [{"name": TRANSFER_VOLUME, "secret": transfer}]}}));
         }
         let (fetch, store) = (job.has_folder.then(|| self.copier(FETCH, &files)), has_store.then(|| self.copier(STORE, &files)));
-        let keep = (self.has_sidecars && !job.files.outputs.is_empty()).then(|| self.keeper(&files));
+        let keep = (self.has_sidecars && has_store).then(|| self.keeper(&files));
         let mut containers: Vec<Value> = fetch.into_iter().chain(keep).chain([step]).chain(store).collect();
         let last = containers.pop();
         let labels = json!({"app.kubernetes.io/managed-by": "quorus", KEY_LABEL: job.key, TOKEN_LABEL: job.token.to_string()});

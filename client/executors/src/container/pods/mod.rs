@@ -35,7 +35,7 @@ use super::{
     volumes::{RUN_LABEL, RunVolumes},
 };
 use crate::{
-    files::{Files, Origin, StoredFile},
+    files::{Files, Origin},
     results::Contents,
 };
 use api::{Api, Refusal};
@@ -286,26 +286,27 @@ impl Pods {
         Ok((json!(files?), contents))
     }
 
-    /// The outputs that a step has left before it failed.
-    pub(super) async fn kept_outputs(&self, job: &Job, context: &TaskContext) -> Result<BTreeMap<String, StoredFile>, TaskError> {
-        let lost = |why: &str| TaskError::failed("FileUnusable", why);
-        if job.files.outputs.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        if !self.common.has_sidecars {
-            return Err(lost("that needs Kubernetes 1.29"));
-        }
+    /// The outputs and the results that a step has left before it failed.
+    pub(super) async fn kept_outputs(&self, job: &Job, context: &TaskContext) -> super::runtime::Kept {
         let (mut log, query) = (Vec::new(), format!("container={KEEP}&follow=true"));
         let keep = |data: &[u8]| {
             log.extend_from_slice(data);
             Ok(())
         };
-        if let Ok(Err(why)) = tokio::time::timeout(KEPT_WITHIN, self.stream_log(job, &query, true, keep)).await {
-            return Err(lost(&why));
-        }
-        let log = String::from_utf8_lossy(&log);
+        let why = if self.common.has_sidecars {
+            tokio::time::timeout(KEPT_WITHIN, self.stream_log(job, &query, true, keep)).await.ok().and_then(Result::err)
+        } else {
+            Some("that needs Kubernetes 1.29".to_owned())
+        };
+        let why = why.as_deref().unwrap_or("the pod has not stored them within its `terminationGracePeriodSeconds`");
+        let (log, lost) = (String::from_utf8_lossy(&log), || TaskError::failed("FileUnusable", why));
         transfer::problems_in(&log).for_each(|problem| context.log(problem));
-        Ok(transfer::result_in(&log).ok_or_else(|| lost("the pod has not stored them within its `terminationGracePeriodSeconds`"))??)
+        let files = match transfer::result_in(&log) {
+            _ if job.files.outputs.is_empty() => Ok(BTreeMap::new()),
+            Some(stored) => stored.map_err(TaskError::from),
+            None => Err(lost()),
+        };
+        (files, transfer::contents_in(&log).ok_or_else(lost))
     }
 
     pub(super) async fn copy_failure(&self, job: &Job, container: &str) -> TaskError {

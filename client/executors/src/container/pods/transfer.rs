@@ -50,17 +50,23 @@ impl Transfer {
         Storage::open(&self.storage)?.store_outputs(&self.origin, &self.files, Path::new(FOLDER)).await
     }
 
-    /// When the pod ends: stores the outputs that there are, unless the step has succeeded.
+    /// When the pod ends: prints the results and stores the outputs that there are, unless `store` has stored them.
     pub async fn keep(&self) -> Result<BTreeMap<String, StoredFile>, FileError> {
         let folder = Path::new(FOLDER);
         if folder.join(STORED_MARK).exists() {
+            return Ok(BTreeMap::new());
+        }
+        if let Some(line) = self.results() {
+            drop(writeln!(io::stdout(), "{line}"));
+        }
+        if self.files.outputs.is_empty() {
             return Ok(BTreeMap::new());
         }
         let report = |problem| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: problem})));
         Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, folder, true, &report).await
     }
 
-    /// The results of the step, as a line for the log of `store`. `None` if it names none.
+    /// The results of the step, as a line for the log of `store` or `keep`. `None` if it names none.
     pub fn results(&self) -> Option<String> {
         // A link could lead to the credentials of this container.
         (!self.results.is_empty()).then(|| serde_json::json!({RESULTS_MEMBER: results::read(&self.results, Links::Refused)}).to_string())
@@ -72,7 +78,7 @@ pub(super) fn result_in(log: &str) -> Option<Transferred> {
     log.lines().rev().find_map(|line| serde_json::from_str(line).ok())
 }
 
-/// Finds the contents of the results in the log of `store`.
+/// Finds the contents of the results in the log of `store` or `keep`.
 pub(super) fn contents_in(log: &str) -> Option<Contents> {
     log.lines().find_map(|line| serde_json::from_str::<BTreeMap<String, Contents>>(line).ok()?.remove(RESULTS_MEMBER))
 }

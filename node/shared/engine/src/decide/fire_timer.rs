@@ -5,6 +5,7 @@ use super::{Decider, reserved, task::schedule::GenerationStart};
 use crate::{
     AttentionCause, EventKind, Failure, Millis, Outcome, PlannedKind, Rejection, RunStatus, StepId, StepState, StepStatus, TimerKind,
     Timestamp, failure_type,
+    payload::stored_message::TOO_LONG,
     run::{Instance, States},
 };
 
@@ -143,7 +144,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     fn took_too_long(&self, what: &str, planned: Option<Millis>) -> String {
         let limit = self.limit_in_force(planned).map(|timeout| format!(" of {timeout}"));
-        format!("the {what} took longer than its timeout{}", limit.unwrap_or_default())
+        format!("the {what}{TOO_LONG}{}", limit.unwrap_or_default())
     }
 
     /// The plan's time limit, if it is surely the one that has passed. After a migration, a deadline may be that of the

@@ -1,7 +1,7 @@
 //! The dispatcher ends an attempt: its worker is gone, or the attempt ran out of time.
 
 use super::{Decider, reserved, task::complete::is_recorded};
-use crate::{AttemptRef, Failure, Millis, Outcome, Rejection, failure_type, run::Instance};
+use crate::{AttemptRef, Failure, Millis, Outcome, Rejection, failure_type, payload::stored_message::OUT_OF_TIME, run::Instance};
 
 pub(super) fn abandon(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, reason: &str) -> Result<(), Rejection> {
     // The leader does not renew a lease after the grace period, so its end does not mean that the worker is lost.
@@ -22,7 +22,7 @@ pub(super) fn time_out(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, 
             decider.learned_timeout(&instance, state.attempt).map_or("`attempt_timeout` is", |_| "`attempt_timeout_times_usual` allows");
         Some(format!(": {field} {}", Millis(lease.attempt_deadline?.0.abs_diff(lease.leased_at.0))))
     });
-    let failure = reserved(kind, format!("attempt {} ran out of time{}", attempt.attempt, limit.unwrap_or_default()));
+    let failure = reserved(kind, format!("attempt {}{OUT_OF_TIME}{}", attempt.attempt, limit.unwrap_or_default()));
     match decider.live(attempt).map(|(instance, state)| (instance, state.timed_out().is_some())) {
         Ok((_, true)) => return Ok(()),
         Ok((instance, false)) if decider.stops_before_timeout(&instance) => {
@@ -56,11 +56,15 @@ impl<'d> Decider<'_, 'd, '_> {
     }
 
     /// The outcome of an attempt that has timed out before it stopped. A success does not replace it, because a command may
-    /// exit with 0 when it is interrupted.
-    pub(super) fn earlier_timeout(&self, instance: &Instance<'d>) -> Option<Outcome> {
+    /// exit with 0 when it is interrupted. What a command has `reported` becomes the details, with its results and files.
+    pub(super) fn earlier_timeout(&self, instance: &Instance<'d>, reported: &Outcome) -> Option<Outcome> {
         let state = self.draft.step(&instance.id)?;
         let timeout = state.timed_out()?;
-        let details = (self.context.last_lines)(&instance.id, state.attempt);
+        let made = match reported {
+            Outcome::Succeeded(made) | Outcome::Failed(Failure { details: made, .. }) if instance.step.kind.is_command() => made.clone(),
+            _ => None,
+        };
+        let details = made.or_else(|| (self.context.last_lines)(&instance.id, state.attempt));
         let non_retryable = timeout.kind == failure_type::STEP_TIMEOUT;
         Some(Outcome::TimedOut(Failure { details, non_retryable, ..reserved(&timeout.kind, &timeout.message) }))
     }

@@ -7,10 +7,10 @@ use cel::common::ast::{
 };
 
 use super::constants::{self, Constants};
-use super::env;
 use super::path::{Path, Root, Segment};
 use super::reading::Reading;
 use super::schema::{self, Followed};
+use super::{env, hints};
 use crate::plan::{Hint, did_you_mean};
 
 /// Maximum depth of an expression. Evaluation uses the stack.
@@ -341,7 +341,7 @@ impl Checker<'_> {
         let hint = match (&path.segments[known], schema::follow(schema, &path.segments[..known])) {
             (Segment::Key(key), Followed::Schema(at)) => {
                 let members = at.get("properties").and_then(serde_json::Value::as_object);
-                members.and_then(|members| did_you_mean(key, members.keys().map(String::as_str)))
+                members.and_then(|members| did_you_mean(key, members.keys().map(String::as_str)).or_else(|| hints::of_members(members)))
             }
             _ => None,
         };
@@ -403,7 +403,9 @@ impl Checker<'_> {
             } else {
                 let mut roots = self.reading.roots();
                 roots.extend(self.steps.constants().filter(|known| !known.is_empty()).map(|_| constants::ROOT));
-                let hint = did_you_mean(&name, roots.iter().copied().chain(self.variables.iter().map(String::as_str)))
+                let hint = hints::of_root(&name)
+                    .filter(|_| self.reading.base)
+                    .or_else(|| did_you_mean(&name, roots.iter().copied().chain(self.variables.iter().map(String::as_str))))
                     .unwrap_or_else(|| format!("expressions begin with {}", roots.join(", ")).into());
                 self.flaw(id, "unknown-root", format!("nothing is called `{name}`"), Some(hint));
             }
@@ -444,6 +446,10 @@ impl Checker<'_> {
             let hint = "write double(a) / b, or int(double(a) / b)".to_owned();
             self.flaw(id, "int-division", "int / int would drop the remainder", Some(hint.into()));
         }
+        if let (operators::EQUALS | operators::NOT_EQUALS | operators::IN, [read, other]) = (func_name.as_str(), args.as_slice()) {
+            let flaw = self.choices(read).and_then(|choices| hints::never_equal(&choices, other, func_name == operators::IN));
+            self.flaws.extend(flaw.map(|flaw| Flaw { offset: (self.offset_of)(other.id), ..flaw }));
+        }
         self.output_guarded |= [operators::EQUALS, operators::NOT_EQUALS].contains(&func_name.as_str()) && self.compares_output(&args);
         let mut target = target.map(|target| Box::new(self.rewrite(*target, depth + 1)));
         // CEL appends to the result of a `map` or `filter` in place, but only if it finds its own
@@ -476,6 +482,22 @@ impl Checker<'_> {
             _ => func_name,
         };
         Expr::Call(CallExpr { func_name, target, args })
+    }
+
+    /// All texts that a path can have, if they are known.
+    fn choices(&self, node: &IdedExpr) -> Option<Vec<&str>> {
+        let Spelled { root, segments, .. } = self.spelled_path(node)?;
+        match (root.as_str(), segments.as_slice()) {
+            ("steps", [_, Segment::Key(field)]) if field == "status" => Some(vec!["succeeded", "failed", "skipped", "cancelled"]),
+            ("run", [Segment::Key(field)]) if field == "status" && self.reading.run_end => {
+                Some(vec!["succeeded", "failed", "cancelled", "needs_attention"])
+            }
+            ("input", _) => match schema::follow(self.steps.input_schema()?, &segments) {
+                Followed::Schema(found) => Some(found["enum"].as_array()?.iter().filter_map(serde_json::Value::as_str).collect()),
+                Followed::Unknown | Followed::Missing { .. } => None,
+            },
+            _ => None,
+        }
     }
 
     /// True if the call compares `self.output` or a part of it with null.

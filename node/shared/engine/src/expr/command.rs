@@ -2,7 +2,8 @@
 //! variables, and the command refers to them by name (see [`crate::shell`]).
 //!
 //! Workers don't need to know this: they get a `command` and an `env`. A `command` that consists of
-//! a single expression is not rewritten, because the value is the whole command.
+//! a single expression is not rewritten, because the value is the whole command. In Python, each value is only
+//! replaced by the name of its variable, and the worker makes code of that.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,12 @@ use super::template::{Compiler, Cut, Cuts, Piece, Template};
 use crate::shell::{self, Script, Unit};
 
 /// Prefix of the variables' names. A number follows.
-const VARIABLE: &str = "QUORUS_VALUE_";
+pub const VALUE_VARIABLE: &str = "QUORUS_VALUE_";
+/// Ends the name of a variable that has JSON, in a script in Python.
+pub const JSON_VALUE_SUFFIX: &str = "_JSON";
+/// Parts of a script with which Bash may read a variable as a number or as a name.
+const EVALUATING: [&str; 14] =
+    ["((", "$[", "[[", "]=", "]+=", "${", "let ", "declare ", "typeset ", "local ", "read ", "unset ", "printf -v", "[ -v"];
 /// How many prefixes are tried, each with one more underscore. Each try reads the whole command.
 const PREFIXES_MAX: usize = 64;
 
@@ -29,6 +35,7 @@ pub(crate) struct Command {
     /// The command. Its pieces refer to values by their index in `variables`.
     text: Vec<shell::Piece>,
     variables: Vec<Variable>,
+    is_python: bool,
 }
 
 #[derive(Debug)]
@@ -57,8 +64,9 @@ impl Compiler<'_> {
         }
         let others = members.iter().filter(|(key, _)| *key != "command");
         let others = others.map(|(key, member)| (key.clone(), self.below(&format!(".{key}"), |compiler| compiler.node(member)))).collect();
-        let (text, variables) = self.below(".command", |compiler| compiler.script(text));
-        Some(Template::Command(Box::new(Command { members: others, text, variables })))
+        let is_python = input["interpreter"] == "python";
+        let (text, variables) = self.below(".command", |compiler| compiler.script(text, is_python));
+        Some(Template::Command(Box::new(Command { members: others, text, variables, is_python })))
     }
 
     /// Warns about values in a command list that its program executes as code, as in `[sh, -c,
@@ -91,7 +99,7 @@ impl Compiler<'_> {
         }
     }
 
-    fn script(&mut self, text: &str) -> (Vec<shell::Piece>, Vec<Variable>) {
+    fn script(&mut self, text: &str, is_python: bool) -> (Vec<shell::Piece>, Vec<Variable>) {
         let mut units = Vec::with_capacity(text.len());
         let mut places: Vec<Occurrence<'_>> = Vec::new();
         let mut variables: Vec<Variable> = Vec::new();
@@ -113,7 +121,7 @@ impl Compiler<'_> {
             units.push(Unit::Value(places.len()));
             places.push(Occurrence { source, start, variable });
         }
-        let Script { mut pieces, numbers, code } = shell::read(&units);
+        let Script { mut pieces, numbers, code, .. } = if is_python { unread(&units) } else { shell::read(&units) };
         for (place, program) in code {
             self.flaw(read_as_code(program, &places[place]));
         }
@@ -127,6 +135,28 @@ impl Compiler<'_> {
         }
         (pieces, variables)
     }
+}
+
+/// The pieces of a script that no shell executes.
+fn unread(units: &[Unit]) -> Script {
+    let mut script = Script::default();
+    for unit in units {
+        match (*unit, script.pieces.last_mut()) {
+            (Unit::Value(place), _) => script.pieces.push(shell::Piece::Variable(place)),
+            (Unit::Char(c), Some(shell::Piece::Text(text))) => text.push(c),
+            (Unit::Char(c), _) => script.pieces.push(shell::Piece::Text(c.into())),
+        }
+    }
+    script
+}
+
+/// The failures that `sh` would hide in a `command` as it is written.
+pub(crate) fn hidden_failures(command: &str) -> shell::Hidden {
+    let units = Cuts::new(command).parts.into_iter().flat_map(|part| match part {
+        Cut::Literal(text) => text.chars().map(Unit::Char).collect(),
+        Cut::Expression { .. } => vec![Unit::Value(0)],
+    });
+    shell::read(&units.collect::<Vec<_>>()).hidden
 }
 
 fn read_as_code(program: &str, place: &Occurrence<'_>) -> Flaw {
@@ -180,6 +210,10 @@ pub(super) fn hint_at_variable(command: &str, flaw: &mut Flaw) {
 }
 
 impl Command {
+    pub(super) fn members(&self) -> &[(String, Template)] {
+        &self.members
+    }
+
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let is_same = |(one, two): (&(String, Template), &(String, Template))| one.0 == two.0 && one.1.is_same_as(&two.1);
         self.text == other.text
@@ -196,21 +230,34 @@ impl Command {
             input.insert(key.clone(), member.render_within(scope, budget)?);
         }
         let values = self.variables.iter().map(|variable| variable.text(scope)).collect::<Result<Vec<_>, _>>()?;
+        let (values, is_text): (Vec<String>, Vec<bool>) = values.into_iter().unzip();
+        match input.get("interpreter").and_then(Value::as_str) {
+            Some("python") if !self.is_python => {
+                return Err(EvaluationError::new(
+                    "interpreter",
+                    "it can't be computed for a script in Python with `${...}`; write `python`",
+                ));
+            }
+            Some("bash") => self.check_for_bash(&values)?,
+            _ => {}
+        }
         // If `env` has another type, the worker rejects the task.
         let env = input.entry("env").or_insert_with(|| Value::Object(Map::new())).as_object_mut();
         let prefix = self.prefix(env.as_deref())?;
+        let name =
+            |index: usize| format!("{prefix}{}{}", index + 1, if self.is_python && !is_text[index] { JSON_VALUE_SUFFIX } else { "" });
         let mut text = String::new();
         for piece in &self.text {
             match piece {
                 shell::Piece::Text(literal) => text.push_str(literal),
-                shell::Piece::Variable(variable) => text.push_str(&format!("${{{prefix}{}}}", variable + 1)),
+                shell::Piece::Variable(variable) => text.push_str(&format!("${{{}}}", name(*variable))),
                 shell::Piece::Word(variable) => text.push_str(self.variables[*variable].word(&values[*variable])?),
             }
         }
         spend(budget, text.len() + 2)?;
         if let Some(env) = env {
             for (variable, value) in values.into_iter().enumerate() {
-                let name = format!("{prefix}{}", variable + 1);
+                let name = name(variable);
                 spend(budget, name.len() + value.len() + 5)?;
                 env.insert(name, Value::String(value));
             }
@@ -219,29 +266,54 @@ impl Command {
         Ok(Value::Object(input))
     }
 
+    /// Bash executes the command in `a[$(command)]` if it computes with a variable that has this text, as in `n=${...}; $((n + 1))`.
+    fn check_for_bash(&self, values: &[String]) -> Result<(), EvaluationError> {
+        let has_code = |value: &str| {
+            let is_index = |at: &usize| value[..*at].ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+            let index = value.match_indices('[').map(|(at, _)| at).find(is_index);
+            index.is_some_and(|at| ["$(", "${", "`", "<(", ">("].iter().any(|code| value[at..].contains(code)))
+        };
+        let evaluates =
+            |piece: &shell::Piece| matches!(piece, shell::Piece::Text(text) if EVALUATING.iter().any(|part| text.contains(part)));
+        match self.variables.iter().zip(values).find(|(_, value)| has_code(value)) {
+            Some((variable, _)) if self.text.iter().any(evaluates) => Err(EvaluationError::new(
+                variable.source(),
+                "the value has the form `name[$(...)]`, which Bash executes in arithmetic; if the script needs it, pass it in `stdin` or `env`",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// A prefix that occurs neither in the command nor in the variables of the definition.
     fn prefix(&self, env: Option<&Map<String, Value>>) -> Result<String, EvaluationError> {
         let is_in_text = |prefix: &str| self.text.iter().any(|piece| matches!(piece, shell::Piece::Text(text) if text.contains(prefix)));
         let is_free = |prefix: &String| !is_in_text(prefix) && !env.is_some_and(|env| env.keys().any(|name| name.starts_with(prefix)));
-        let free = (0..PREFIXES_MAX).map(|count| format!("{VARIABLE}{}", "_".repeat(count))).find(is_free);
-        free.ok_or_else(|| EvaluationError::new(VARIABLE, "the command or its `env` has this name with too many underscores; rename it"))
+        let free = (0..PREFIXES_MAX).map(|count| format!("{VALUE_VARIABLE}{}", "_".repeat(count))).find(is_free);
+        free.ok_or_else(|| {
+            EvaluationError::new(VALUE_VARIABLE, "the command or its `env` has this name with too many underscores; rename it")
+        })
     }
 }
 
 impl Variable {
-    fn text(&self, scope: &dyn Scope) -> Result<String, EvaluationError> {
+    fn source(&self) -> &str {
+        if let Piece::Value(expression) = &self.value { expression.source() } else { "secrets" }
+    }
+
+    /// The value as a text, and whether it is one. Any other value is written as JSON.
+    fn text(&self, scope: &dyn Scope) -> Result<(String, bool), EvaluationError> {
         let expression = match &self.value {
-            Piece::Literal(text) => return Ok(text.clone()),
-            Piece::Secret(name) => return Ok(secret_marker(&secret_name(name, scope)?)),
+            Piece::Literal(text) => return Ok((text.clone(), true)),
+            Piece::Secret(name) => return Ok((secret_marker(&secret_name(name, scope)?), true)),
             Piece::Value(expression) => expression,
         };
         let value = evaluate(expression, scope)?;
-        let is_word = value.is_null() || value.is_boolean();
+        let (is_word, is_text) = (value.is_null() || value.is_boolean(), value.is_string());
         let text = as_text(value);
         if self.is_number && !is_word && !is_arithmetic(&text) {
             return Err(EvaluationError::new(expression.source(), "the command computes with the value, which is not a number"));
         }
-        Ok(text)
+        Ok((text, is_text))
     }
 
     /// Checks a value that is inserted directly, at a position where the shell expands no variable.
@@ -249,8 +321,10 @@ impl Variable {
         if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)) {
             return Ok(value);
         }
-        let source = if let Piece::Value(expression) = &self.value { expression.source() } else { "secrets" };
-        Err(EvaluationError::new(source, "the value is a part of a name in the command, where only letters, digits, `_` and `-` can stand"))
+        Err(EvaluationError::new(
+            self.source(),
+            "the value is a part of a name in the command, where only letters, digits, `_` and `-` can stand",
+        ))
     }
 }
 
@@ -259,11 +333,14 @@ impl Variable {
 pub fn with_values_in_place(mut input: Value) -> Value {
     let Some(env) = input.get("env").and_then(Value::as_object) else { return input };
     let Some(mut text) = input.get("command").and_then(Value::as_str).map(str::to_owned) else { return input };
-    let mut env = env.clone();
+    let (mut env, is_shell) = (env.clone(), input["interpreter"] != "python");
     env.retain(|name, value| {
         let variable = format!("${{{name}}}");
-        let Some(value) = value.as_str().filter(|_| name.starts_with(VARIABLE) && text.contains(&variable)) else { return true };
-        text = text.replace(&format!("'\"{variable}\"'"), value).replace(&variable, value);
+        let Some(value) = value.as_str().filter(|_| name.starts_with(VALUE_VARIABLE) && text.contains(&variable)) else { return true };
+        if is_shell {
+            text = text.replace(&format!("'\"{variable}\"'"), value);
+        }
+        text = text.replace(&variable, value);
         false
     });
     input["command"] = text.into();

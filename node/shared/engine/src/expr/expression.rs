@@ -407,6 +407,7 @@ fn parse_flaw(source: &str, error: &cel::ParseError) -> Flaw {
     // The parser's message ends with a list of all tokens that could follow, which is dropped.
     let message = error.msg.split(" expecting ").next().unwrap_or_default();
     let message = message.trim_start_matches("Syntax error: ").replace("mismatched input '<EOF>'", "it ends too early");
+    let message = message.replace("token recognition error at:", "it can't be read from").replace('\n', "\\n");
     Flaw {
         offset: Some(offset),
         code: "bad-expression",

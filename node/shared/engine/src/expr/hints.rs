@@ -3,10 +3,53 @@
 
 use std::ops::Range;
 
+use cel::common::ast::{Expr, IdedExpr, LiteralValue};
+
 use super::check::Flaw;
+use crate::plan::{Hint, did_you_mean};
 
 /// Words that are operators in other languages, and the CEL operators for them.
 const OPERATORS: [(&str, &str); 6] = [("and", "&&"), ("or", "||"), ("not", "!"), ("is", "=="), ("eq", "=="), ("ne", "!=")];
+
+/// A hint lists at most this many names, of at most this many bytes.
+const LISTED_MAX: usize = 20;
+const LISTED_BYTES_MAX: usize = 64;
+
+fn listed<'n>(names: impl ExactSizeIterator<Item = &'n str> + Clone) -> Option<String> {
+    let is_short = (1..=LISTED_MAX).contains(&names.len()) && names.clone().all(|name| name.len() <= LISTED_BYTES_MAX);
+    is_short.then(|| names.collect::<Vec<_>>().join(", "))
+}
+
+/// Names the members that a mapping has.
+pub(super) fn of_members(members: &serde_json::Map<String, serde_json::Value>) -> Option<Hint> {
+    listed(members.keys().map(String::as_str)).map(|names| format!("it has {names}").into())
+}
+
+/// What to write for a name that other tools have in their expressions.
+pub(super) fn of_root(name: &str) -> Option<Hint> {
+    match name {
+        "params" | "parameters" | "args" => Some(Hint::meant("input")),
+        "tasks" | "outputs" | "needs" | "jobs" => Some("write `steps.<id>.output`".into()),
+        "error" | "failure" => Some("write `steps.<id>.error`, or `run.error` in `finally`".into()),
+        _ => None,
+    }
+}
+
+/// Warns of a text in `other` that is none of the `choices` that it is compared with. `is_list` is true after `in`.
+pub(super) fn never_equal(choices: &[&str], other: &IdedExpr, is_list: bool) -> Option<Flaw> {
+    let compared = match &other.expr {
+        Expr::List(list) if is_list => list.elements.as_slice(),
+        _ if is_list => &[],
+        _ => std::slice::from_ref(other),
+    };
+    let text = compared.iter().find_map(|node| match &node.expr {
+        Expr::Literal(LiteralValue::String(text)) if !choices.contains(&text.inner()) => Some(text.inner()),
+        _ => None,
+    })?;
+    let hint =
+        did_you_mean(text, choices.iter().copied()).or_else(|| Some(format!("it is one of {}", listed(choices.iter().copied())?).into()));
+    Some(Flaw { offset: None, code: "never-equal", message: format!("the value is never `{text}`"), hint, warning: true })
+}
 
 /// Adds hints to unknown names that result from a dash, which CEL reads as a subtraction. Each word
 /// with dashes is reported once.
@@ -56,6 +99,11 @@ pub(super) fn of_syntax(source: &str, at: usize) -> Option<String> {
         return Some(format!("write `${{{}}}`, with one pair of braces", inner.trim()));
     }
     let (before, rest) = (source.get(..at)?, source.get(at..)?);
+    if let Some(quote) = rest.chars().next().filter(|c| matches!(c, '\'' | '"'))
+        && rest[1..].split(quote).next().is_some_and(|text| text.contains(['\n', '\r']))
+    {
+        return Some("this text has a line break. In double quotes, YAML makes one of `\\n`, so write `\\\\n` there".to_owned());
+    }
     if rest.starts_with('=') && !rest.starts_with("==") && !before.ends_with(['=', '!', '<', '>']) {
         return Some("write `==` to compare".to_owned());
     }

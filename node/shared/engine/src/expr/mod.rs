@@ -46,7 +46,8 @@ mod time;
 mod typed;
 
 pub(crate) use check::{Flaw, StepReference, Steps};
-pub use command::with_values_in_place;
+pub(crate) use command::hidden_failures;
+pub use command::{JSON_VALUE_SUFFIX, VALUE_VARIABLE, with_values_in_place};
 pub(crate) use constants::{Constants, shared};
 pub(crate) use cost::{BYTES_PER_ROUND, ROUNDS_MAX};
 pub use duration::{DurationError, parse_duration};

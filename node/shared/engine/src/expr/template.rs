@@ -91,7 +91,7 @@ impl Template {
         let mut compiler = Compiler { steps, reading, path: String::new(), found: Found::default() };
         let template = compiler.command(value).unwrap_or_else(|| compiler.node(value));
         match value.get("command") {
-            Some(Value::String(text)) => {
+            Some(Value::String(text)) if value["interpreter"] != "python" => {
                 let flaws = compiler.found.flaws.iter_mut().filter(|flaw| flaw.path == ".command");
                 flaws.for_each(|flaw| command::hint_at_variable(text, &mut flaw.what));
             }
@@ -116,6 +116,17 @@ impl Template {
     /// Builds an array from elements that were compiled separately.
     pub(crate) fn array(elements: Vec<Self>) -> Self {
         if elements.iter().all(is_literal) { literal_array(elements) } else { Self::Array(elements) }
+    }
+
+    /// True for an object that has this member.
+    pub(crate) fn has_member(&self, name: &str) -> bool {
+        let members = match self {
+            Self::Literal(value) => return value.get(name).is_some(),
+            Self::Object(members) => members.as_slice(),
+            Self::Command(command) => command.members(),
+            Self::Value(_) | Self::Text(_) | Self::Placed(..) | Self::Array(_) => &[],
+        };
+        members.iter().any(|(key, _)| key == name)
     }
 
     /// True if both templates were compiled from the same text.

@@ -14,6 +14,9 @@ pub(crate) const DENIED_BY: &str = "denied by policy ";
 pub(crate) const OWNER: &str = " (owner: ";
 pub(crate) const RUNBOOK: &str = " (runbook: ";
 pub(crate) const OVERRIDE: &str = ". A cluster-operator ";
+/// These stand in the messages of timeouts: after the attempt, and after "the step".
+pub(crate) const OUT_OF_TIME: &str = " ran out of time";
+pub(crate) const TOO_LONG: &str = " took longer than its timeout";
 const STEP: &str = "step ";
 const FAILED: &str = " failed: ";
 
@@ -28,6 +31,13 @@ impl Failure {
     pub(crate) fn stopping_at(self, step: &StepId) -> Self {
         Self { message: format!("{STEP}{step}: {}", self.message), ..self }
     }
+}
+
+/// True if an attempt is asked to stop because it has timed out. The reason of the request is then the message of its failure.
+pub fn is_timeout(reason: &str) -> bool {
+    let of_attempt = reason.strip_prefix("attempt ").map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()));
+    of_attempt.is_some_and(|rest| rest.starts_with(OUT_OF_TIME))
+        || reason.strip_prefix("the step").is_some_and(|rest| rest.starts_with(TOO_LONG))
 }
 
 /// Why a dry run has stopped at this step. `None` if the message is about another step, such as one inside of it.

@@ -26,6 +26,8 @@ struct Ids<'d> {
     /// How many more bytes of expressions may be compiled. `None` after one that did not fit.
     room: Cell<Option<usize>>,
     parse_cache: ParseCache,
+    /// For each step that is read, the schema that follows from what it says.
+    outputs: Vec<OnceCell<Option<Value>>>,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
     since_format_4: OnceCell<String>,
 }
@@ -51,7 +53,8 @@ impl Steps for Ids<'_> {
             Some(Kind::Signal(signal)) => self.definition.signals.get(&signal.name),
             _ => None,
         };
-        step.output_schema.as_ref().or(declared).or_else(|| outputs::schema(step.kind.as_ref()?))
+        let written = || self.outputs[reference.index].get_or_init(|| outputs::written(step)).as_ref();
+        step.output_schema.as_ref().or(declared).or_else(written).or_else(|| outputs::schema(step.kind.as_ref()?))
     }
 
     fn input_schema(&self) -> Option<&Value> {
@@ -138,6 +141,7 @@ impl<'d> Compiler<'d> {
             hinted: Cell::new(0),
             room: Cell::new(Some(room)),
             parse_cache: ParseCache::default(),
+            outputs: vec![OnceCell::new(); flat.vertices.len()],
             allowed_cuts: RefCell::default(),
             since_format_4: OnceCell::new(),
         };

@@ -11,14 +11,16 @@
 //! but is never executed.
 //!
 //! `reader` parses commands, words and quotes, `here` parses here-documents, and `nested` knows the
-//! programs that execute text as code.
+//! programs that execute text as code. `failures` finds failures that a script would hide.
 
+mod failures;
 mod here;
 mod nested;
 mod reader;
 
 use std::collections::BTreeSet;
 
+pub(crate) use failures::Hidden;
 use reader::Reader;
 
 /// A part of a command as the user wrote it.
@@ -52,6 +54,8 @@ pub(crate) struct Script {
     pub(crate) numbers: BTreeSet<usize>,
     /// Values that a program executes as code, with the program's name.
     pub(crate) code: BTreeSet<(usize, &'static str)>,
+    /// Failures that the script would hide.
+    pub(crate) hidden: Hidden,
 }
 
 /// Parses the text of a command. This never fails: invalid syntax is left for the shell to refuse.

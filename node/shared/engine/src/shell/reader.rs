@@ -2,6 +2,7 @@
 
 use std::{cell::OnceCell, collections::BTreeMap};
 
+use super::failures::{List, Next};
 use super::nested::{self, VALUE, Word};
 use super::{Piece, Script, Unit, here::Here};
 
@@ -110,6 +111,7 @@ impl<'u> Reader<'u> {
         let outer = std::mem::take(&mut self.word);
         self.depth += 1;
         let mut command = Command { here: self.here.len(), ..Command::default() };
+        let mut list = self.script.hidden.begin();
         // One entry for each open `case`: whether a pattern comes next.
         let mut cases: Vec<bool> = Vec::new();
         while let Some(unit) = self.peek() {
@@ -123,15 +125,21 @@ impl<'u> Reader<'u> {
                 }
                 Unit::Char(';' | '&' | '|' | '<' | '>' | '(' | ')' | '\n') if command.is("[[") => self.copy(),
                 Unit::Char('\n') => {
-                    self.end_command(&mut command);
+                    self.end_command(&mut command, &mut list, Next::Line);
                     self.copy();
                     self.here_documents();
                     command.here = 0;
                 }
                 Unit::Char(c @ (';' | '&' | '|')) => {
-                    self.end_command(&mut command);
+                    let next = match c {
+                        ';' => Next::Line,
+                        '|' if !self.is_at(self.at + 1, '|') => Next::Pipe,
+                        _ => Next::Other,
+                    };
+                    self.end_command(&mut command, &mut list, next);
                     self.copy();
                     if c == ';' && (self.is_at(self.at, ';') || self.is_at(self.at, '&')) {
+                        self.script.hidden.mark(&mut list, ";;");
                         self.copy();
                         cases.last_mut().into_iter().for_each(|pattern| *pattern = true);
                     }
@@ -152,24 +160,26 @@ impl<'u> Reader<'u> {
                         "" => {}
                         "esac" if is_first => drop(cases.pop()),
                         _ if in_pattern => {}
-                        "]]" if command.is("[[") => self.end_command(&mut command),
+                        "]]" if command.is("[[") => self.end_command(&mut command, &mut list, Next::Other),
                         "in" if command.is("case") && command.words.len() == 2 => {
                             cases.push(true);
                             command.words.clear();
                         }
-                        text if is_first && (KEYWORDS.contains(&text) || is_assignment(text)) => {}
+                        text if is_first && (KEYWORDS.contains(&text) || is_assignment(text)) => self.script.hidden.mark(&mut list, text),
                         text if self.is_redirected() && text.bytes().all(|byte| byte.is_ascii_digit()) => {}
                         _ => command.words.push(word),
                     }
                 }
             }
         }
-        self.end_command(&mut command);
+        self.end_command(&mut command, &mut list, Next::Line);
+        self.script.hidden.end(list);
         self.depth -= 1;
         self.word = outer;
     }
 
-    fn end_command(&mut self, command: &mut Command) {
+    fn end_command(&mut self, command: &mut Command, list: &mut List, next: Next) {
+        self.script.hidden.command(list, &command.words, next);
         self.script.code.extend(nested::code(&command.words));
         self.script.numbers.extend(nested::numbers(&command.words));
         let reader = nested::reads_input(&command.words);
@@ -443,7 +453,7 @@ impl<'u> Reader<'u> {
             }
             return;
         }
-        let Script { pieces, numbers, code } = Reader::new(&inside, self.depth + 1).script();
+        let Script { pieces, numbers, code, .. } = Reader::new(&inside, self.depth + 1).script();
         self.script.numbers.extend(numbers);
         self.script.code.extend(code);
         // A space, because `$((` would start arithmetic.

@@ -20,8 +20,8 @@ use crate::{
 /// Size of a page. Nodes return no larger ones.
 const PAGE: u32 = 1000;
 /// The warnings about a workflow that depend on the state of the cluster. The reader has shown the others, at their places in the text.
-const OF_CLUSTER: [&str; 6] =
-    ["limit-namespaces", "still-used", "nobody-can-approve", "starts-itself-indirectly", "reserved-label", "policy"];
+const OF_CLUSTER: [&str; 7] =
+    ["limit-namespaces", "unknown-limit", "still-used", "nobody-can-approve", "starts-itself-indirectly", "reserved-label", "policy"];
 
 /// A request, with what is needed to send it.
 #[derive(Debug)]

@@ -25,6 +25,9 @@ use crate::{Plan, canonical, to_yaml};
 /// delete definitions with this label.
 pub const SET_LABEL: &str = "quorus.dev/set";
 
+/// The code of a warning that names no mistake, but says what a change will set off.
+pub const SETS_OFF: &str = "sets-off";
+
 /// Converts all line ends to `\n`, and removes byte-order marks at the beginnings of lines. These
 /// are there if several files were joined.
 pub fn plain(text: String) -> String {

@@ -4,6 +4,8 @@ use prost_reflect::{EnumDescriptor, EnumValueDescriptor, FieldDescriptor, Kind, 
 
 use crate::language::{comments, schema};
 
+const COMMAND: &str = "exec";
+
 /// The description of a part of a definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
@@ -49,7 +51,8 @@ pub struct ExplainError {
 /// or `limit.spec.rate`.
 ///
 /// A path starts with a kind of resource in lower case, or with `spec`, `metadata` or `step` of a
-/// workflow. Lists and maps are skipped: `spec.steps.retry` is the same as `step.retry`.
+/// workflow. `step.` and `spec.` may be left out. Lists and maps are skipped: `spec.steps.retry` is the same as `step.retry`.
+/// `exec` is the `with` of a command.
 ///
 /// # Errors
 /// Fails if there is no such part.
@@ -58,7 +61,13 @@ pub fn explain(path: &str) -> Result<Explanation, ExplainError> {
     let first = names.next().unwrap_or("workflow");
     let roots = roots();
     let Some((_, root)) = roots.iter().find(|(name, _)| name == first) else {
-        return Err(unknown("definition", first, roots.into_iter().map(|(name, _)| name).collect()));
+        let around =
+            roots.iter().rev().find(|(name, root)| matches!(name.as_str(), "step" | "spec") && written_field(root, first).is_some());
+        if let Some((around, _)) = around {
+            return explain(&format!("{around}.{path}"));
+        }
+        let names = roots.into_iter().map(|(name, _)| name).chain([COMMAND.to_owned()]);
+        return of_command(path).ok_or_else(|| unknown("definition", first, names.collect()));
     };
     let mut at = first.to_owned();
     let mut message = Some(root.clone());
@@ -81,6 +90,19 @@ pub fn explain(path: &str) -> Result<Explanation, ExplainError> {
             members: fields(root),
         },
     })
+}
+
+/// Explains the `with` of a command, or one of its members.
+fn of_command(path: &str) -> Option<Explanation> {
+    let member = |(name, takes, text): (&str, &str, &str)| Member { name: name.to_owned(), takes: takes.to_owned(), text: text.to_owned() };
+    let mut members = quorus_engine::COMMAND_MEMBERS.into_iter().map(member);
+    if path == COMMAND {
+        let text = "The `with` of a step that has `task: {type: exec}`. Its output has `exit_code`, `stdout` and `stderr`, and `json` if stdout is JSON.";
+        let (path, takes, text) = (path.to_owned(), "a mapping".to_owned(), text.to_owned());
+        return Some(Explanation { path, takes, text, kinds: Vec::new(), members: members.collect() });
+    }
+    let Member { name, takes, text } = members.find(|member| member.name == path.strip_prefix("exec.").unwrap_or(path))?;
+    Some(Explanation { path: format!("{COMMAND}.{name}"), takes, text, kinds: Vec::new(), members: Vec::new() })
 }
 
 fn roots() -> Vec<(String, MessageDescriptor)> {
@@ -257,6 +279,12 @@ mod tests {
         let error = explain("step.retyr").unwrap_err();
         assert_eq!((error.to_string().as_str(), error.suggestion.as_deref()), ("`step` has no `retyr`", Some("retry")));
         assert!(explain("step.timeout.seconds").unwrap_err().names.is_empty());
-        assert!(explain("steps").unwrap_err().names.contains(&"step".to_owned()));
+        assert!(explain("stpe").unwrap_err().names.contains(&"step".to_owned()));
+    }
+
+    #[test]
+    fn a_field_is_found_without_what_it_stands_in() {
+        let paths = ["approval", "retry.jitter", "finally", "interpreter", "exec"].map(|path| explain(path).unwrap().path);
+        assert_eq!(paths, ["step.approval", "step.retry.jitter", "spec.finally", "exec.interpreter", "exec"]);
     }
 }

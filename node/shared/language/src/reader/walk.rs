@@ -52,7 +52,9 @@ impl Walk {
                 let fields = listed(&schema::field_names(descriptor));
                 let hint = match node.is_null() {
                     true => format!("remove it, or give it one or more of: {fields}"),
-                    false => format!("it takes: {fields}"),
+                    false => {
+                        words::other_type(path).map_or_else(|| format!("it takes: {fields}"), |hint| format!("{hint}. It takes: {fields}"))
+                    }
                 };
                 self.wrong_type("a mapping", node, path, hint);
                 return None;
@@ -213,7 +215,7 @@ impl Walk {
             (Kind::Message(message), _) => self.single_message(message, node, path).map(Wire::Message),
             (_, Value::Scalar(scalar)) => self.literal(kind, node, scalar, path),
             _ => {
-                self.wrong_type(literal::expected(kind), node, path, String::new());
+                self.wrong_type(literal::expected(kind), node, path, words::other_type(path).unwrap_or_default().to_owned());
                 None
             }
         }

@@ -70,6 +70,12 @@ impl Origins {
             let is_copy = inherited.is_some();
             problem.path = inherited.unwrap_or(problem.path);
             let within = self.in_template(&mut problem);
+            // Nobody can repair a shipped template, and older workflows have copies of older ones.
+            let is_shipped =
+                within.as_ref().is_some_and(|within| within.template.split_once('/').is_some_and(|(of, _)| of == SHIPPED_NAMESPACE));
+            if is_shipped && matches!(problem.code, "hidden-failure" | "unchecked-format") {
+                return None;
+            }
             let key = (problem.path.clone(), problem.code, problem.offset, within.as_ref().map(|_| problem.message.clone()));
             (!(is_copy || within.is_some()) || seen.insert(key)).then_some(Traced { problem, within, unknown, is_misspelt })
         };

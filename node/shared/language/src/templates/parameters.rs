@@ -15,6 +15,7 @@ use crate::{
     Schema,
     language::schema::closest,
     values::schema_defaults::{remove_unfit, with_defaults},
+    values::schema_keywords,
     workflow::size::Age,
 };
 
@@ -36,10 +37,12 @@ pub(super) fn compile(name: &str, template: &TemplateSpec, (age, sharing): (Age,
     let (validator, mut schema) = match parsed.and_then(|schema| Ok((Arc::new(Schema::compile_within(&schema, age, sharing)?), schema))) {
         Ok(compiled) => compiled,
         Err(why) => {
-            problems.push(Problem::error(path, "invalid-schema", format!("`input_schema` is no JSON Schema: {why}")));
+            let schema = serde_json::from_str(&written.json).unwrap_or_default();
+            problems.extend(schema_keywords::errors(&path, &schema, format!("`input_schema` is no JSON Schema: {why}")));
             return Compiled::default();
         }
     };
+    problems.extend(schema_keywords::check(&path, &schema, true));
     remove_unfit(&path, &mut schema, problems);
     let (input_schema, shared) = (Some(schema.clone()), Some(Arc::clone(&validator)));
     let check = move |given: Value| {

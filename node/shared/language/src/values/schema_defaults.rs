@@ -2,7 +2,7 @@
 //!
 //! A default stands for a missing member of an object that exists. It is found through `properties`,
 //! `additionalProperties`, `items`, `prefixItems`, `allOf` and `$ref`. Branches that depend on the value, such as those of
-//! `oneOf`, are not followed.
+//! `oneOf`, are not followed. On the same way, `12.0` becomes `12` where an `integer` is expected.
 //!
 //! Invariant: defaults never make a start fail that would be accepted without them, unless the input gets too large.
 
@@ -11,13 +11,15 @@ use std::{collections::BTreeSet, ptr};
 use quorus_engine::{Payload, Problem};
 use serde_json::{Map, Value};
 
-use super::{schema_cost::can_decide, schema_graph::Graph, validate::Schema};
+use super::{schema_cost::can_decide, schema_graph::Graph, schema_keywords::CHECK_FORMATS, validate::Schema};
 use crate::scale;
 
 /// Maximum number of defaults that are filled into each other.
 const NESTING_MAX: usize = 16;
 /// Maximum number of defaults that are checked when a workflow is planned. Each check compiles a schema.
 const CHECKED_MAX: usize = 500;
+/// A double has each integer up to this one.
+const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
 /// Returns the input with the defaults of its schema. Null stands for no input. `None` if the input stays as it is.
 ///
@@ -97,6 +99,13 @@ impl<'s> Filler<'s> {
                     }
                 }
             }
+            // JSON Schema takes 12.0 for an integer, but the programs that get it don't.
+            Value::Number(number) if number.is_f64() && schemas.iter().any(|schema| takes_only_integers(schema)) => {
+                if let Some(whole) = number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() <= EXACT_MAX) {
+                    *value = (whole as i64).into();
+                    self.added += 1;
+                }
+            }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
         }
     }
@@ -116,6 +125,11 @@ impl<'s> Filler<'s> {
         self.within.pop();
         Some(value)
     }
+}
+
+fn takes_only_integers(schema: &Value) -> bool {
+    let allows = |kind: &str| schema["type"] == kind || schema["type"].as_array().is_some_and(|kinds| kinds.iter().any(|one| one == kind));
+    allows("integer") && !allows("number")
 }
 
 fn default_of<'s>(schemas: &[&'s Value]) -> Option<&'s Value> {
@@ -158,7 +172,7 @@ fn unfit(root: &Value, schema: &Value) -> Option<String> {
     filler.fill(&schemas, &mut default);
     let mut alone = schema.as_object()?.clone();
     let shared: &[&str] = if schema.to_string().contains("\"$ref\"") { &["$schema", "$defs", "definitions"] } else { &["$schema"] };
-    alone.extend(shared.iter().filter_map(|key| Some(((*key).to_owned(), root.get(key)?.clone()))));
+    alone.extend(shared.iter().chain(&[CHECK_FORMATS]).filter_map(|key| Some(((*key).to_owned(), root.get(key)?.clone()))));
     let violation = Schema::compile(&alone.into()).ok()?.violations_for_plan(&default).into_iter().next()?;
     Some(violation.message)
 }

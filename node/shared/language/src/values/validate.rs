@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{
     schema_cost::{ROUNDS_MAX, can_decide, can_list},
     schema_graph::{Graph, PATH_PARTS_MAX},
+    schema_keywords::CHECK_FORMATS,
 };
 use crate::{
     scale::{self, OR_RAISE},
@@ -138,8 +139,10 @@ fn validator_of(schema: &Value, graph: &Graph, age: Age, budget: usize) -> Resul
 
 fn build(schema: &Value, pattern_bytes: usize) -> Result<Validator, Box<ValidationError<'static>>> {
     stop_point();
+    let options = jsonschema::options();
+    let options = if schema[CHECK_FORMATS] == true { options.should_validate_formats(true) } else { options };
     // Use a regex engine that needs only linear time.
-    jsonschema::options().with_pattern_options(PatternOptions::regex().size_limit(pattern_bytes)).build(schema).map_err(Box::new)
+    options.with_pattern_options(PatternOptions::regex().size_limit(pattern_bytes)).build(schema).map_err(Box::new)
 }
 
 /// The engine does not tell the size of a regular expression. So its limit is doubled until it fits.

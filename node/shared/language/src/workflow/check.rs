@@ -11,7 +11,7 @@ use crate::templates::{
     origins::{Origins, Traced, prefixes},
 };
 use crate::{
-    values::{schema_defaults, validate::Schema},
+    values::{schema_defaults, schema_keywords, validate::Schema},
     workflow::{
         compile,
         engine::{self, Plan, Problem},
@@ -98,7 +98,10 @@ fn output_schemas(path: &str, steps: &[StepDefinition], age: Age, valid: &mut BT
 }
 
 fn is_schema(path: &str, schema: &Value, age: Age, problems: &mut Vec<Problem>) -> bool {
-    let Err(why) = Schema::compile_within(schema, age, 1) else { return true };
-    problems.push(Problem::error(path, "invalid-schema", format!("`{path}` is no JSON Schema: {why}")));
+    let Err(why) = Schema::compile_within(schema, age, 1) else {
+        problems.extend(schema_keywords::check(path, schema, !path.ends_with(".output_schema")));
+        return true;
+    };
+    problems.extend(schema_keywords::errors(path, schema, format!("`{path}` is no JSON Schema: {why}")));
     false
 }

@@ -3,10 +3,10 @@
 //! An older program would drop a field that it does not know, and execute another workflow than the one that was applied.
 //! It could not plan a workflow that calls a function which it does not know.
 
-use prost_reflect::{DynamicMessage, FieldDescriptor, Value as Wire};
+use prost_reflect::{DynamicMessage, FieldDescriptor, ReflectMessage as _, Value as Wire};
 use quorus_proto::v1::Workflow;
 
-use crate::{language::schema, workflow::check::check};
+use crate::{language::schema, values::schema_keywords::CHECK_FORMATS, workflow::check::check};
 
 /// The fields that the first format does not have, each with the format that brought it.
 const SINCE: &[(&str, u32)] = &[
@@ -67,12 +67,19 @@ pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
     let in_expression = plan.and_then(|plan| {
         let is_routed = plan.steps.iter().filter_map(|step| step.kind.task()).any(|task| task.is_routed());
         let route = is_routed.then(|| "an expression in a queue or a selector".to_owned());
+        let has_interpreter = plan.steps.iter().filter_map(|step| step.kind.task()).any(|task| task.has_interpreter());
+        let route = route.or(has_interpreter.then(|| "the `interpreter` of a command".to_owned()));
         since(6, route).or(since(5, plan.since_format_5)).or(since(4, plan.since_format_4))
     });
     in_message(&message).max(extension).max(in_expression)
 }
 
 fn in_message(message: &DynamicMessage) -> Option<NeededFormat> {
+    if message.descriptor().full_name() == schema::JSON_VALUE {
+        let json = message.get_field_by_name("json")?;
+        let value: serde_json::Value = serde_json::from_str(json.as_str().filter(|json| json.contains(CHECK_FORMATS))?).ok()?;
+        return (value[CHECK_FORMATS] == true).then(|| NeededFormat { format: 6, feature: format!("the keyword `{CHECK_FORMATS}`") });
+    }
     let needs = message.fields().flat_map(|(field, value)| {
         [since(&field).map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) }), in_value(value)]
     });

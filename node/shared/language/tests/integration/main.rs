@@ -8,6 +8,7 @@ mod diagnostics;
 mod examples;
 mod formats;
 mod growth;
+mod guesses;
 mod json;
 mod language;
 mod limits;

@@ -187,6 +187,29 @@ fn every_example_compiles() {
     }
 }
 
+/// Outside of the reference, a sample may be a fragment with errors, or the file of another program.
+#[test]
+fn no_sample_of_the_manual_causes_a_warning() {
+    let (mut paths, mut found, mut valid) =
+        (vec![root().join("docs"), root().join("examples"), root().join("README.md")], String::new(), 0);
+    while let Some(path) = paths.pop() {
+        if path.is_dir() && !path.ends_with("adr") {
+            paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+        }
+        let page =
+            if path.extension().is_some_and(|extension| extension == "md") { fs::read_to_string(&path).unwrap() } else { String::new() };
+        for text in page.split("```yaml\n").skip(1).map(|rest| whole(rest.split("```").next().unwrap())) {
+            for loaded in quorus_language::load_all(&text, &path.display().to_string()) {
+                valid += usize::from(loaded.is_ok());
+                let mut warnings = loaded.map_or_else(|found| found, |loaded| loaded.warnings);
+                warnings.retain(|diagnostic| !diagnostic.is_error());
+                found.extend((!warnings.is_empty()).then(|| render_all(&warnings, &text, false)));
+            }
+        }
+    }
+    assert!(found.is_empty() && valid > 50, "{valid} valid samples\n{found}");
+}
+
 /// All quoted texts in the source files of a folder for which `fits` is true.
 fn quoted(folder: &str, fits: &dyn Fn(&str) -> bool) -> BTreeSet<String> {
     let mut found = BTreeSet::new();

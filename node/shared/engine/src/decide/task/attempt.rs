@@ -43,7 +43,7 @@ enum Next {
 impl<'d> Decider<'_, 'd, '_> {
     /// Records how the current attempt ended, and retries or ends the step.
     pub(in crate::decide) fn end_attempt(&mut self, instance: &Instance<'d>, outcome: Outcome) {
-        let outcome = self.earlier_timeout(instance).unwrap_or(outcome);
+        let outcome = self.earlier_timeout(instance, &outcome).unwrap_or(outcome);
         let Some((task, state)) = instance.step.kind.task().zip(self.draft.step(&instance.id)) else { return };
         let (attempt, pool) = (state.attempt, state.pool);
         let outcome = self.blocking(instance, outcome);

@@ -7,21 +7,39 @@ use serde_json::Value;
 
 use crate::plan::{Hint, Problem, did_you_mean};
 
-/// The members of `with`, each with what it takes.
-const MEMBERS: [(&str, &str); 8] = [
-    ("command", "a text for the shell, or a list of a program and its arguments"),
-    ("env", "a mapping from names to texts or numbers"),
-    ("stdin", "any value"),
-    ("workdir", "a text"),
-    ("stop_on_error", "true or false"),
-    ("allow_truncated", "true or false"),
-    ("files", "a mapping with `in` and `out`"),
-    ("results", "a mapping from names to `{}`, or to mappings with `path`, `json` and `default`"),
+/// The members of a command's `with`, each with what it takes and what it means.
+pub const COMMAND_MEMBERS: [(&str, &str, &str); 9] = [
+    (
+        "command",
+        "a script as a text, or a list of a program and its arguments",
+        "Each `${...}` in a script stays a value, and is not executed.",
+    ),
+    (
+        "interpreter",
+        "bash, python or sh",
+        "What executes the script. `bash` stops at a failed line or pipe, and `sh` at a failed line. Default: `sh`, but it goes on after a failure.",
+    ),
+    ("env", "a mapping from names to texts or numbers", "Environment variables beside those of the worker."),
+    ("stdin", "any value", "The standard input: a text as it is, any other value as JSON."),
+    ("workdir", "a text", "The working directory."),
+    ("stop_on_error", "true or false", "Whether a shell stops at a failure. Default: true with an `interpreter`."),
+    ("allow_truncated", "true or false", "Whether expressions may read output that was cut. Default: false."),
+    (
+        "files",
+        "a mapping with `in` and `out`",
+        "The files of other steps that it finds in $QUORUS_IN, and those that it writes to $QUORUS_OUT.",
+    ),
+    (
+        "results",
+        "a mapping from names to `{}`, or to mappings with `path`, `json` and `default`",
+        "The command writes each to $QUORUS_RESULTS/NAME. Later steps read `steps.ID.output.results.NAME`.",
+    ),
 ];
 
 /// What other tools call these members.
-const OTHER_NAMES: [(&str, &[&str]); 6] = [
-    ("command", &["args", "argv", "cmd", "run", "script"]),
+const OTHER_NAMES: [(&str, &[&str]); 7] = [
+    ("interpreter", &["shell", "language", "lang", "runtime", "executable"]),
+    ("command", &["args", "argv", "cmd", "run", "script", "code", "source", "commands"]),
     ("env", &["environment", "variables"]),
     ("stdin", &["input"]),
     ("workdir", &["cwd", "dir", "working_dir", "working_directory"]),
@@ -45,13 +63,13 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
     let mut has_unknown = false;
     for (name, value) in members {
         let path = format!("{path}.{name}");
-        match MEMBERS.iter().find(|(known, _)| known == name) {
+        match COMMAND_MEMBERS.iter().find(|(known, ..)| known == name) {
             None => {
                 has_unknown = true;
                 problems
                     .push(warning(&path, "unknown-field", format!("`exec` has no `{name}`, so the step will fail")).with_hint(hint(name)));
             }
-            Some((_, takes)) if !fits(name, value) => {
+            Some((_, takes, _)) if !fits(name, value) => {
                 problems.push(warning(&path, "wrong-type", format!("`{name}` takes {takes}, so the step will fail")));
             }
             Some(_) => {}
@@ -61,16 +79,11 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
         problems.extend(files.iter().filter_map(|(name, value)| check_files(&format!("{path}.files.{name}"), name, value)));
         problems.extend(unsorted_parts(&path, members));
     }
-    match members.get("command") {
-        // An unknown member is probably the misspelt `command`.
-        None if !has_unknown => problems.push(missing(&path)),
-        Some(Value::Array(_)) if members.get("stop_on_error") == Some(&Value::Bool(true)) => {
-            let problem =
-                warning(&format!("{path}.stop_on_error"), "no-effect", "`stop_on_error` has no effect on a list, which no shell executes");
-            problems.push(problem.with_hint("write `command` as a text, or give the shell in the list the option `-e`"));
-        }
-        _ => {}
+    // An unknown member is probably the misspelt `command`.
+    if !members.contains_key("command") && !has_unknown {
+        problems.push(missing(&path));
     }
+    problems.extend(super::script::check(&path, members).filter(|_| !has_unknown));
     problems
 }
 
@@ -111,7 +124,7 @@ pub(super) fn warning(path: &str, code: &'static str, message: impl Into<String>
 }
 
 fn hint(name: &str) -> Hint {
-    let names = MEMBERS.map(|(name, _)| name);
+    let names = COMMAND_MEMBERS.map(|(name, ..)| name);
     let other = OTHER_NAMES.iter().find(|(_, others)| others.contains(&name)).map(|(meant, _)| Hint::meant(meant));
     other.or_else(|| did_you_mean(name, names)).unwrap_or_else(|| format!("it has {}", names.join(", ")).into())
 }
@@ -136,6 +149,7 @@ fn fits(name: &str, value: &Value) -> bool {
     match (name, value) {
         _ if is_computed(value) => true,
         ("command", Value::Array(words)) => !words.is_empty() && words.iter().all(|word| is_scalar(word) && !word.is_null()),
+        ("interpreter", _) => value.is_null() || ["bash", "python", "sh"].iter().any(|name| value == name),
         ("env", Value::Object(variables)) => variables.values().all(is_scalar),
         ("command" | "workdir", Value::String(_)) | ("workdir", Value::Null) | ("stdin", _) => true,
         ("stop_on_error" | "allow_truncated", Value::Bool(_)) | ("files", Value::Object(_) | Value::Null) | ("results", Value::Null) => {

@@ -82,9 +82,12 @@ impl Compiler<'_> {
             self.error(format!("{path}.in"), "missing-items", "nothing says what to do it for", "for example in: \"${input.regions}\"");
             return None;
         };
+        let known = self.problems.len();
         let template = self.template(at, ".for_each.in", items);
-        if matches!(&template, Template::Literal(value) if !value.is_array())
-            || matches!(&template, Template::Text(_) | Template::Object(_))
+        // An expression with a mistake is left out of its template, which then looks like a text.
+        if self.problems[known..].iter().all(|problem| problem.warning)
+            && (matches!(&template, Template::Literal(value) if !value.is_array())
+                || matches!(&template, Template::Text(_) | Template::Object(_)))
         {
             let what = match items {
                 Value::String(_) => "a text",

@@ -8,7 +8,7 @@ use super::command::{self, is_computed, warning};
 use crate::plan::{Hint, Problem, did_you_mean};
 
 /// The members that are as in a task of type `exec`.
-const SHARED: [&str; 7] = ["command", "env", "workdir", "stop_on_error", "allow_truncated", "files", "results"];
+const SHARED: [&str; 8] = ["command", "interpreter", "env", "workdir", "stop_on_error", "allow_truncated", "files", "results"];
 /// The other members, each with what it takes.
 const OWN: [(&str, &str); 6] = [
     ("image", "the name of an image, such as `debian:12`"),
@@ -105,6 +105,7 @@ fn hint(name: &str) -> Hint {
     match name {
         "resources" | "limits" | "requests" => "write `cpu` and `memory`".into(),
         "entrypoint" | "script" | "run" | "cmd" => Hint::meant("command"),
+        "shell" | "language" => Hint::meant("interpreter"),
         "stdin" => "hand data over with `env` or `files`".into(),
         _ if OF_OPERATOR.contains(&name) => "the operator of the worker offers that in a profile; name it in `profiles`".into(),
         _ => did_you_mean(name, names()).unwrap_or_else(|| format!("it has {}", names().collect::<Vec<_>>().join(", ")).into()),

@@ -9,11 +9,13 @@ mod gate;
 mod http;
 mod image;
 mod people;
+mod script;
 mod simple;
 mod task;
 
 use std::collections::BTreeMap;
 
+pub use command::COMMAND_MEMBERS;
 pub use image::{container_cpu, container_memory};
 
 use super::expressions::{Compiler, ExpressionPosition};

@@ -6,7 +6,7 @@ use crate::plan::check_fields::declared_signal;
 use crate::plan::check_names::word;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
 use crate::plan::types::{PlannedApproval, PlannedExpression, PlannedSignal};
-use crate::{ApprovalDefinition, SignalDefinition};
+use crate::{ApprovalDefinition, Kind, SignalDefinition, StepDefinition};
 
 /// Maximum number of approvals that a step may require.
 const APPROVALS_MAX: u32 = 100;
@@ -43,13 +43,18 @@ impl Compiler<'_> {
         }
     }
 
-    /// Warns if neither the step nor anything around it has a timeout.
+    /// Warns if neither the step nor anything around it has a timeout, and no `wait` in a race ends it.
     fn warn_if_unbounded(&mut self, at: &ExpressionPosition, vertex: usize, kind: &str) {
         let vertices = &self.flat.vertices;
         let bounded = std::iter::once(vertex)
             .chain(self.flat.containers(vertex))
             .any(|vertex| vertices[vertex].step().is_some_and(|step| step.timeout.is_some() || step.timeout_expression.is_some()));
-        if !bounded && self.definition.timeout.is_none() {
+        let is_sure_wait =
+            |step: &StepDefinition| matches!(step.kind, Some(Kind::Wait(_))) && step.condition.is_none() && step.needs.is_empty();
+        let races_a_wait = self.flat.containers(vertex).any(
+            |container| matches!(vertices[container].kind(), Some(Kind::Group(group)) if group.race && group.steps.iter().any(is_sure_wait)),
+        );
+        if !bounded && !races_a_wait && self.definition.timeout.is_none() {
             let message = format!("the {kind} may be waited for forever");
             self.problems.push(Problem::error(at.path.clone(), "unbounded", message).with_hint("give the step a `timeout`").as_warning());
         }

@@ -6,7 +6,7 @@ use crate::plan::check_names::{name, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
 use crate::plan::route::is_computed;
 use crate::plan::task::{COMMAND_TASK, CONTAINER_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
-use crate::{Millis, TaskDefinition};
+use crate::{Millis, Problem, TaskDefinition};
 
 const QUEUE: &str = "default";
 /// Maximum number of pools of a task.
@@ -23,7 +23,7 @@ impl Compiler<'_> {
         match task.task_type.as_str() {
             COMMAND_TASK => self.problems.extend(super::command::check(&at.path, around.with)),
             CONTAINER_TASK => self.problems.extend(super::image::check(&at.path, around.with)),
-            _ => {}
+            other => self.problems.extend(mistaken_type(&path, other, around.with)),
         }
         let schedule_timeout = around.schedule_timeout.unwrap_or(SCHEDULE);
         let with = around.with.map(|with| match task.task_type.as_str() {
@@ -121,4 +121,22 @@ impl Compiler<'_> {
             word(path, "the queue's name", queue, "invalid-queue", &mut self.problems);
         }
     }
+}
+
+/// Warns of a type that was probably meant as something built in. Its task would wait for a worker, by default for a day.
+fn mistaken_type(path: &str, task_type: &str, with: Option<&serde_json::Value>) -> Option<Problem> {
+    let has = |members: &[&str]| members.iter().any(|member| with.is_some_and(|with| with.get(member).is_some()));
+    let instead = match task_type {
+        "http" | "https" | "webhook" | "request" if has(&["url"]) => "`http: {url: ...}` in place of `task` and `with`",
+        "shell" | "bash" | "sh" | "python" | "script" | "command" | "cmd" | "run" if has(&["command", "script"]) => {
+            "`task: {type: exec}` and `with: {interpreter: bash, command: ...}`, or `interpreter: python`"
+        }
+        "container" | "docker" | "pod" if has(&["image"]) => "`task: {type: quorus.container}`",
+        _ => return None,
+    };
+    let message = format!("`{task_type}` is not built in, so the step waits for a worker of yours that has a function with this name");
+    Some(
+        super::command::warning(&format!("{path}.type"), "mistaken-type", message)
+            .with_hint(format!("without such a worker, write {instead}")),
+    )
 }
