@@ -11,12 +11,14 @@ mod capture;
 mod checkpoint;
 pub mod container;
 pub mod exec;
+mod failure;
 pub mod files;
 mod output;
 mod process;
 pub mod replay;
 mod results;
 mod scratch;
+mod script;
 mod usage;
 
 pub use exec::{Exec, exec};

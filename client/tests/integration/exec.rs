@@ -165,6 +165,21 @@ async fn an_exit_code_is_a_failure_with_the_last_line_and_the_whole_output() {
 }
 
 #[tokio::test]
+async fn a_command_names_its_failure_in_a_file() {
+    let with = |named: &str, code: u8| json!({"command": format!("cat >\"$QUORUS_FAILURE\"; echo said >&2; exit {code}"), "stdin": named});
+    let named = r#"{"type": "NoTable", "message": "there is no table x", "retryable": false, "nothing_done": true}"#;
+    let failure = fails(with(named, 3)).await;
+    assert_eq!((failure.r#type.as_str(), failure.message.as_str()), ("NoTable", "there is no table x"));
+    assert!(failure.non_retryable && failure.nothing_done);
+    assert_eq!(serde_json::from_slice::<Value>(&failure.details.unwrap().data).unwrap()["exit_code"], 3);
+    succeeds(with(named, 0)).await;
+    for unusable in ["{", r#"{"type": "QuorusTimeout", "nothing_done": true}"#, r#"{"retry": false}"#] {
+        let failure = fails(with(unusable, 3)).await;
+        assert_eq!((failure.r#type.as_str(), failure.message.as_str(), failure.nothing_done), ("ExitCode", "exit code 3: said", false));
+    }
+}
+
+#[tokio::test]
 async fn death_by_a_signal_is_told_apart() {
     let failure = fails(json!({"command": "kill -9 $$"})).await;
     assert_eq!((failure.r#type.as_str(), failure.message.as_str()), ("Signal", "killed by signal 9"));
@@ -272,6 +287,33 @@ async fn a_script_can_stop_at_its_first_failing_line() {
     for (stop_on_error, exit_code, stdout) in [(false, 0, "one\nthree\n"), (true, 1, "one\n")] {
         let (output, _) = with_log(json!({"command": "echo one\nfalse\necho three", "stop_on_error": stop_on_error})).await;
         assert_eq!((&output["exit_code"], &output["stdout"]), (&json!(exit_code), &json!(stdout)));
+    }
+}
+
+#[tokio::test]
+async fn bash_stops_at_a_failed_line_or_pipe_and_names_it() {
+    let bash = |command: &str| json!({"interpreter": "bash", "command": command});
+    for (command, message) in [
+        ("# dump\n(echo 'error: down' >&2; exit 3) | cat\necho never", "exit code 3 at line 2: error: down"),
+        ("echo\necho\n[[ a == b ]]\necho never", "exit code 1 at line 3"),
+        ("a=$(false; echo never)", "exit code 1 at line 1"),
+        ("f() {\n  false\n}\nf", "exit code 1 at line 2"),
+    ] {
+        assert_eq!(fails(bash(command)).await.message, message);
+    }
+    assert_eq!(succeeds(bash("false || true; set +e; false; true")).await["stderr"], "");
+    succeeds(json!({"interpreter": "bash", "command": "false; false | true", "stop_on_error": false})).await;
+    assert_eq!(fails(json!({"interpreter": "ruby", "command": "true"})).await.r#type, "InvalidInput");
+}
+
+#[tokio::test]
+async fn a_failed_command_keeps_the_results_that_it_has_written() {
+    let results = json!({"finding": {}, "broken": {"json": true}, "missing": {}, "note": {"default": "none"}});
+    for (end, kind) in [("exit 1", "ExitCode"), ("exit 0", "InvalidResult")] {
+        let command = format!("cd \"$QUORUS_RESULTS\"; echo weak | tee broken >finding; {end}");
+        let failure = fails(json!({"command": command, "results": results})).await;
+        let details: Value = serde_json::from_slice(&failure.details.unwrap().data).unwrap();
+        assert_eq!((failure.r#type.as_str(), &details["results"]), (kind, &json!({"finding": "weak", "note": "none"})));
     }
 }
 
