@@ -130,6 +130,7 @@ fn mistakes_in_test_files_are_shown_with_their_place() {
         ("api_version: quorus/v1\nkind: WorkflowTest\ntests: [{name: a, steps: {migrate: sucseed}}]\n", "`sucseed` is no outcome"),
         ("api_version: quorus/v1\nkind: WorkflowTest\ntests: [{name: a, expect: {statsu: failed}}]\n", "unknown field `statsu`"),
         ("api_version: quorus/v1\nkind: WorkflowTest\ntests: [{name: a}, {name: a}]\n", "two tests have this name"),
+        ("api_version: quorus/v1\nkind: WorkflowTest\ntests:\n  - name:\n", "this is empty or null, but needs a text"),
         ("api_version: quorus/v1\nkind: WorkflowTest\nworkflow: nope.yaml\ntests: [{name: a}]\n", "nope.yaml"),
     ] {
         let folder = folder(&[("workflow.yaml", WORKFLOW), ("x.test.yaml", text)]);

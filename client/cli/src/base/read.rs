@@ -20,6 +20,12 @@ pub(crate) fn file(path: &Path) -> Result<String, Failure> {
     text(bytes, &format!("`{name}`"))
 }
 
+/// Says what is wrong with a file in YAML. The library's own `Display` gives advice for programs in Rust.
+pub(crate) fn yaml_mistake(error: &serde_saphyr::Error) -> String {
+    let text = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+    text.replace("null is not allowed here", "this is empty or null, but needs a text")
+}
+
 /// Reads all of stdin as text.
 pub(crate) fn stdin() -> Result<String, Failure> {
     let mut bytes = Vec::new();

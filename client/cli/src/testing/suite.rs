@@ -158,8 +158,7 @@ fn parse(text: &Text<'_>) -> Result<TestFile, String> {
         if !syntax.is_empty() {
             return text.render(&syntax);
         }
-        let inner = error.without_snippet();
-        let what = inner.to_string();
+        let what = crate::base::read::yaml_mistake(error.without_snippet());
         // Leave out the place, because a mark shows it.
         let what = what.split(" at line ").next().unwrap_or(&what).to_owned();
         text.render(&[text.diagnostic("bad-test", error.location(), what, "")])

@@ -19,7 +19,10 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Deserializer, de};
 use serde_json::Value;
 
-use crate::{base::Failure, definitions::source::Source};
+use crate::{
+    base::{Failure, read},
+    definitions::source::Source,
+};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -74,7 +77,8 @@ impl Default for Recorded {
 }
 
 pub(super) fn read(source: &Source) -> Result<StubFile, Failure> {
-    let file: StubFile = serde_saphyr::from_str(&source.text).map_err(|error| Failure::usage(format!("{}: {error}", source.name)))?;
+    let file: StubFile =
+        serde_saphyr::from_str(&source.text).map_err(|error| Failure::usage(format!("{}: {}", source.name, read::yaml_mistake(&error))))?;
     if file.api_version != quorus_language::API_VERSION || file.kind != "Stub" {
         let message = format!("{}: expected `api_version: {}` and `kind: Stub`", source.name, quorus_language::API_VERSION);
         return Err(Failure::usage(message));
