@@ -24,7 +24,7 @@ spec:
       stream: {type: string, pattern: '^[^\s.*>]+$'}
       subject: {type: string, default: ">"}
       batch: {type: integer, minimum: 1, default: 100}
-      cursor: {description: "`next`: the sequence number to read; `created`: when the stream was made", default: {}}
+      cursor: {description: "`next`: the sequence number to read; `time`: that of the last message; `created`: when the stream was made", default: {}}
   steps:
     - id: read
       task: {type: exec, queue: nats}

@@ -58,10 +58,26 @@ def event_of(message):
     return {**event, "data": data} if size <= MESSAGE_BYTES_MAX else event
 
 
+def moment(time):
+    """Make a time comparable. NATS writes them in UTC, without the zeros at the end."""
+    seconds, _, fraction = time.removesuffix("Z").partition(".")
+    return seconds, fraction.ljust(9, "0")
+
+
+def is_made_anew(state, cursor):
+    """Tell whether the stream counts from 1 again. `created` can't tell alone, because a restart after an update changes it, too."""
+    if state["last_seq"] < cursor["next"] - 1 or "time" not in cursor:
+        return True
+    # In a new stream, all messages are later than the last one that was read. If that holds in the old one, it has only unread ones.
+    return state["messages"] > 0 and moment(state["first_ts"]) > moment(cursor["time"])
+
+
 def poll(server, stream, subject, batch, cursor):
     connection = Connection(server)
-    created = connection.ask(f"$JS.API.STREAM.INFO.{stream}", {})["created"]
-    cursor = cursor if cursor.get("created") == created else {"created": created, "next": 1}
+    info = connection.ask(f"$JS.API.STREAM.INFO.{stream}", {})
+    if "next" not in cursor or (cursor.get("created", info["created"]) != info["created"] and is_made_anew(info["state"], cursor)):
+        cursor = {"next": 1}
+    cursor["created"] = info["created"]
     events, size = [], 0
     while len(events) < batch and size < BATCH_BYTES:
         answer = connection.ask(f"$JS.API.STREAM.MSG.GET.{stream}", {"seq": cursor["next"], "next_by_subj": subject})
@@ -69,7 +85,7 @@ def poll(server, stream, subject, batch, cursor):
             return {"events": events, "cursor": cursor}
         events.append(event_of(answer["message"]))
         size += len(json.dumps(events[-1]))
-        cursor["next"] = answer["message"]["seq"] + 1
+        cursor.update(next=answer["message"]["seq"] + 1, time=answer["message"]["time"])
     return {"events": events, "cursor": cursor, "more": True}
 
 

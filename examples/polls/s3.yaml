@@ -66,10 +66,11 @@ spec:
   output:
     events: "${steps.page.output.objects.filter(object, timestamp(object.modified) >= timestamp(input.cursor.since))}"
     more: "${steps.page.output.more}"
+    # `since` never moves back, or objects before `first_cursor` would start runs.
     cursor: >-
       ${steps.page.output.more
         ? {'since': input.cursor.since, 'began': steps.page.output.began, 'token': steps.page.output.tokens[0]}
-        : {'since': string(timestamp(steps.page.output.began) - duration(input.longest_upload))}}
+        : {'since': string([timestamp(input.cursor.since), timestamp(steps.page.output.began) - duration(input.longest_upload)].sort()[1])}}
 ---
 api_version: quorus/v1
 kind: Workflow

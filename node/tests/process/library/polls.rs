@@ -116,6 +116,11 @@ async fn each_new_object_in_s3_starts_one_run() {
     upload(&example.site, &["incoming/late"], "333").await;
     example.site.cli(&["triggers", "resume", example.trigger]);
     assert_eq!(example.events(events.len() + 1, 1).await.len(), events.len() + 1);
+
+    // A pass looks back by an hour, but not to before its cursor.
+    let input = json!({"bucket": bucket, "region": "us-east-1", "cursor": {"since": "2999-01-01T00:00:00Z"}});
+    example.site.cli(&["start", "list-objects", "--id", "later", "--input", &input.to_string()]);
+    assert_eq!(output_of(&example.site.ends("later", RunStatus::Succeeded).await)["cursor"], input["cursor"]);
 }
 
 /// Sends a request to JetStream, which must succeed.
@@ -158,10 +163,22 @@ async fn each_message_in_nats_starts_one_run() {
 
     drop(broker);
     example.until("the trigger reports the broker's absence", |state| state.failure.is_some()).await;
-    let _broker = server(&mut command, port).await;
+    let broker = server(&mut command, port).await;
     sent.push(b"after a restart".into());
     ask(port, "orders.new", sent.last().unwrap()).await;
     example.runs(sent.len() + 1).await;
+
+    // In some versions, a restart after an update changes the time at which the stream was made.
+    let read = async |id: &str, cursor: &Value| {
+        let input = json!({"server": format!("nats://127.0.0.1:{port}"), "stream": "ORDERS", "subject": "other", "cursor": cursor});
+        example.site.cli(&["start", "read-stream", "--id", id, "--input", &input.to_string()]);
+        output_of(&example.site.ends(id, RunStatus::Succeeded).await)
+    };
+    let cursor = read("before", &json!({})).await["cursor"].take();
+    ask(port, "$JS.API.STREAM.UPDATE.ORDERS", br#"{"name": "ORDERS", "subjects": ["orders.>", "other", "more"]}"#).await;
+    drop(broker);
+    let _broker = server(&mut command, port).await;
+    assert_eq!(read("after", &cursor).await["events"], json!([]));
 
     ask(port, "$JS.API.STREAM.DELETE.ORDERS", b"").await;
     create().await;
