@@ -30,6 +30,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     celspec) [[ -n ${QUORUS_CEL_SPEC:-} ]] || echo "set QUORUS_CEL_SPEC to a folder with string_ext.textproto and encoders_ext.textproto of cel-spec" ;;
     curl) has curl || echo "apt-get install curl" ;;
     git) has git || echo "apt-get install git" ;;
+    gitlfs) has git-lfs || echo "apt-get install git-lfs" ;;
     go) scripts/go.sh find 2>/dev/null || echo "put Go 1.26 or later, or micromamba, into PATH, and run scripts/go.sh install" ;;
     mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
@@ -70,6 +71,7 @@ install() {
     has curl || packages+=(curl)
     has podman runc busybox || packages+=(podman runc busybox-static)
     has git || packages+=(git)
+    has git-lfs || packages+=(git-lfs)
     has sqlite3 || packages+=(sqlite3)
     has_postgres || packages+=(postgresql)
     has_nats || packages+=(nats-server)

@@ -30,7 +30,9 @@ spec:
           {
             printf 'url = "%s"\n' "$address"
             [ -z "$TOKEN" ] || printf 'header = "Authorization: Bearer %s"\n' "$(printf '%s' "$TOKEN" | sed 's/[\\"]/\\&/g')"
-          } | curl --silent --show-error --fail --location --globoff --proto =http,https --config - --output "$QUORUS_OUT/file"
+          } | curl --silent --show-error --fail --location --globoff --proto =http,https --config - --output "$QUORUS_OUT/file" --write-out '%{http_code}' >status
+          # curl takes a redirect without an address, and a part of the file, for a success.
+          case $(cat status) in 206 | 3*) echo "error: the server answered $(cat status), and not with the whole file" >&2; exit 22 ;; esac
           touch "$QUORUS_OUT/file"
         files: {out: [file]}
     - id: verify

@@ -25,17 +25,25 @@ spec:
         env: {TF_IN_AUTOMATION: "1", PROGRAM: "${input.program}"}
         stdin: "${input.variables}"
         command: |
-          variables=$(mktemp -d); trap 'rm -rf "$variables"' EXIT
-          cat >"$variables/given.tfvars.json"
-          "$PROGRAM" init -input=false -no-color >&2
+          # The worker removes this folder, also after a signal.
+          variables=$QUORUS_IN/given.tfvars.json shown=$QUORUS_IN/shown
+          (umask 077; cat >"$variables")
+          "$PROGRAM" init -input=false -no-color -var-file="$variables" >&2
           code=0
-          "$PROGRAM" plan -input=false -no-color -lock-timeout=5m -detailed-exitcode -var-file="$variables/given.tfvars.json" -out="$QUORUS_OUT/plan" >&2 || code=$?
+          "$PROGRAM" plan -input=false -no-color -lock-timeout=5m -detailed-exitcode -var-file="$variables" -out="$QUORUS_OUT/plan" >&2 || code=$?
           case $code in 0) echo false ;; 2) echo true ;; *) exit $code ;; esac >"$QUORUS_RESULTS/changes"
-          "$PROGRAM" show -no-color "$QUORUS_OUT/plan" >"$variables/shown"
-          sed -n '/^Plan: /p' "$variables/shown" >"$QUORUS_RESULTS/summary"
-          cat "$variables/shown"
+          # A plan lacks its ephemeral variables, and OpenTofu would apply their defaults.
+          ! grep -Eqs 'ephemeral"?[[:space:]]*[=:][[:space:]]*"?true' ./*.tf ./*.tf.json ./*.tofu ./*.tofu.json || echo true >"$QUORUS_RESULTS/needs_variables"
+          if ! "$PROGRAM" show -no-color "$QUORUS_OUT/plan" >"$shown" 2>"$shown-errors"; then
+            [ "$PROGRAM" = tofu ] || { cat "$shown-errors" >&2; exit 1; }
+            # The key of an encrypted plan can depend on variables.
+            "$PROGRAM" show -no-color -var-file="$variables" "$QUORUS_OUT/plan" >"$shown"
+            echo true >"$QUORUS_RESULTS/needs_variables"
+          fi
+          sed -n '/^Plan: /p' "$shown" >"$QUORUS_RESULTS/summary"
+          cat "$shown"
         allow_truncated: true
-        results: {changes: {json: true}, summary: {}}
+        results: {changes: {json: true}, summary: {}, needs_variables: {json: true, default: false}}
         files: {out: [plan]}
     - id: approve
       needs: [plan]
@@ -54,8 +62,13 @@ spec:
         stop_on_error: true
         workdir: "${input.folder}"
         env: {TF_IN_AUTOMATION: "1", PROGRAM: "${input.program}"}
+        stdin: "${input.variables}"
         command: |
-          "$PROGRAM" init -input=false -no-color >&2
-          "$PROGRAM" apply -input=false -no-color -lock-timeout=5m "$QUORUS_IN/plan"
+          variables=$QUORUS_IN/given.tfvars.json
+          (umask 077; cat >"$variables")
+          "$PROGRAM" init -input=false -no-color -var-file="$variables" >&2
+          # Only if the plan needs them: older programs refuse all variables here, and newer ones those that have changed since the plan.
+          [ "${steps.plan.output.results.?needs_variables.orValue(false)}" = false ] || set -- -var-file="$variables"
+          "$PROGRAM" apply -input=false -no-color -lock-timeout=5m "$@" "$QUORUS_IN/plan"
         files: {in: {plan: "${steps.plan.output.files.plan}"}}
   output: {changed: "${steps.plan.output.results.changes}", summary: "${steps.plan.output.results.summary}"}

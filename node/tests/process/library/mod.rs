@@ -2,6 +2,7 @@
 
 mod email;
 mod files;
+mod git;
 mod polls;
 mod slack;
 mod sql;
@@ -96,6 +97,13 @@ impl Site {
     /// Executes a template that must succeed, and returns its output.
     async fn output(&self, template: &str, parameters: &Value) -> Value {
         output_of(&self.ends(&self.begin(template, parameters, &[]), RunStatus::Succeeded).await)
+    }
+
+    /// Executes a template with up to three attempts, and returns the run at its end.
+    async fn retried(&self, template: &str, parameters: &Value, status: RunStatus) -> v1::Run {
+        let retry = json!({"max_attempts": 3, "initial_interval": "10ms"});
+        let step = json!({"id": "it", "use": format!("quorus/{template}"), "with": parameters});
+        self.ends(&self.begin_spec(&json!({"defaults": {"retry": retry}, "steps": [step]}), &json!({})), status).await
     }
 
     /// Executes a template that must fail, with this text in its failure or its log.

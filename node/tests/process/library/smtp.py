@@ -1,6 +1,6 @@
 """Runs the SMTP server aiosmtpd, which demands STARTTLS and a login. A second port demands neither.
 
-Each message becomes a line of JSON in a file, as a mail program reads it.
+It refuses the recipient gone@ always, and busy@ once. Each message becomes a line of JSON in a file, as a mail program reads it.
 
 Usage: smtp.py PORT PLAIN_PORT CERTIFICATE KEY PASSWORD FILE
 """
@@ -21,7 +21,18 @@ def keep(message):
         print(json.dumps(message), file=lines)
 
 
+busy = ["450 try again"]
+
+
 class Mailbox:
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        if address.startswith("gone@"):
+            return '550 no "such" user'
+        if address.startswith("busy@") and busy:
+            return busy.pop()
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
     async def handle_DATA(self, server, session, envelope):
         message = email.message_from_bytes(envelope.content, policy=email.policy.default)
         headers = {name: str(value) for name, value in message.items()}

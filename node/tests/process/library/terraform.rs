@@ -73,6 +73,34 @@ async fn terraform_applies_only_the_plan_that_was_approved() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs opentofu"]
+async fn variables_reach_the_backend_the_encryption_and_the_application() {
+    let site = Site::start(&[("TF_CLI_CONFIG_FILE", "/dev/null"), ("CHECKPOINT_DISABLE", "1")]).await;
+    let ephemeral = "variable \"a\" {\n ephemeral = true\n default = \"wrong\"\n}";
+    let backend = "variable \"a\" {}\nterraform {\n backend \"local\" { path = \"${var.a}.state\" }\n}";
+    let encryption = r#"variable "a" {}
+        terraform {
+          encryption {
+            key_provider "pbkdf2" "k" { passphrase = "a long passphrase ${var.a}" }
+            method "aes_gcm" "m" { keys = key_provider.pbkdf2.k }
+            plan { method = method.aes_gcm.m }
+          }
+        }"#;
+    for (number, head) in [ephemeral, backend, encryption].iter().enumerate() {
+        let folder = site.path(&number.to_string());
+        fs::create_dir(&folder).unwrap();
+        let resource = "resource \"terraform_data\" \"x\" {\n provisioner \"local-exec\" { command = \"touch ${var.a}\" }\n}";
+        fs::write(folder.join("main.tf"), format!("{head}\n{resource}")).unwrap();
+        let call = json!({"program": "tofu", "folder": folder, "approvers": ["operator"], "variables": {"a": "given"}});
+        let id = site.begin("terraform", &call, &[]);
+        runs::until_step(&site.cluster.client(), &id, "it-approve", StepStatus::Awaiting).await;
+        site.cli(&["runs", "approve", &id, "--as", "bob", "--role", "operator", "--reason", "read it"]);
+        site.ends(&id, RunStatus::Succeeded).await;
+        assert!(folder.join("given").exists(), "{head}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs opentofu"]
 async fn a_cancelled_terraform_writes_its_state_and_releases_the_lock() {
     let site = Site::start(&[("TF_CLI_CONFIG_FILE", "/dev/null"), ("CHECKPOINT_DISABLE", "1"), ("QUORUS_CANCEL_GRACE", "1s")]).await;
     let calls = Arc::<Mutex<Vec<String>>>::default();
