@@ -47,7 +47,10 @@ async fn serve(counts: &Arc<Counts>) -> String {
             given.strip_prefix("Bearer pl4nted-token-").is_some_and(|n| n.parse::<usize>().unwrap() >= of_api.valid_from.load(SeqCst));
         (if is_valid || given == basic { StatusCode::OK } else { StatusCode::UNAUTHORIZED }, format!("you sent {given}"))
     };
+    let role = "<r><AccessKeyId>pl4nted-id</AccessKeyId><SecretAccessKey>pl4nted-key</SecretAccessKey>\
+                <SessionToken>pl4nted-session</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></r>";
     let router = Router::new().route("/hook/{key}", any(hook)).route("/token", any(token)).route("/api", any(api));
+    let router = router.route("/sts", any(role)).route("/headers", any(async |headers: HeaderMap| format!("{headers:?}")));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, router).await });
@@ -109,7 +112,16 @@ async fn credentials_reach_their_hosts_and_no_history_or_log() {
     user.apply(&oauth("stranger"));
     has(&user.fails("start w --id refused --wait"), &["QuorusHttpLogin", "invalid_client"]);
 
-    let runs = ["no-rule", "unlisted", "listed", "basic", "in-address", "login", "known", "revoked", "refused"];
+    let role = |sts: &str| {
+        let key = "service: sqs, region: eu-west-1, key_id: robot, secret_key: '${secrets.password}'";
+        call(&format!("url: '{server}/headers', auth: {{aws: {{{key}, assume_role: {{arn: a, sts_url: '{sts}/sts'}}}}}}"))
+    };
+    user.apply(&[doc("Secret", "password", "hosts: [127.0.0.1]"), role(&server)].concat());
+    has(&user.ok("start w --id role --wait"), &["Credential=***/", "x-amz-security-token"]);
+    user.apply(&role(&server.replace("127.0.0.1", "localhost")));
+    has(&user.fails("start w --id other-sts --wait"), &["not for steps that call `localhost`"]);
+
+    let runs = ["role", "no-rule", "unlisted", "listed", "basic", "in-address", "login", "known", "revoked", "refused"];
     let mut texts: Vec<_> = runs.iter().map(|run| user.ok(&format!("runs history {run} -o json"))).collect();
     texts.push(cluster.log(1));
     texts.extend(cluster.disks().iter().map(|(_, bytes)| String::from_utf8_lossy(bytes).into_owned()));

@@ -44,6 +44,8 @@ pub(super) enum Reading {
     Charset(Charset),
     /// As bytes.
     Base64,
+    /// As JSON, whatever the answer says.
+    Json,
 }
 
 impl TryFrom<String> for Reading {
@@ -53,7 +55,10 @@ impl TryFrom<String> for Reading {
         if name == "base64" {
             return Ok(Self::Base64);
         }
-        let unknown = || format!("`answer_encoding` is {name:?}, which is neither `base64` nor a charset such as `windows-1252`");
+        if name == "json" {
+            return Ok(Self::Json);
+        }
+        let unknown = || format!("`answer_encoding` is {name:?}, which is not `json`, `base64` or a charset such as `windows-1252`");
         Charset::named(&name).map(Self::Charset).ok_or_else(unknown)
     }
 }
@@ -109,6 +114,7 @@ impl Answer {
                 Some(text)
             }
             Reading::Base64 => None,
+            Reading::Json => return plain(charset::json(&content_type, bytes)?),
         };
         Ok(Body { is_base64: text.is_none(), value: text.unwrap_or_else(|| BASE64.encode(bytes)).into() })
     }
@@ -190,6 +196,20 @@ mod tests {
         let output = step(&stub, json!({}), (200, "content-type: image/png", b"\x89PNG")).output().await;
         assert_eq!([&output["body"], &output["body_encoding"]], ["iVBORw==", "base64"]);
         assert_eq!(step(&stub, json!({}), (200, "content-type: application/octet-stream", &[0; 3])).output().await["body"], "AAAA");
+    }
+
+    #[tokio::test]
+    async fn the_json_of_aws_is_a_value_only_on_request() {
+        let stub = Stub::start().await;
+        let (aws, as_json) = ("content-type: application/x-amz-json-1.0", || json!({"answer_encoding": "json"}));
+        assert_eq!(step(&stub, json!({}), (200, aws, b"{\"a\":1}")).output().await["body"], "{\"a\":1}");
+        assert_eq!(step(&stub, as_json(), (200, aws, b"{\"a\":1}")).output().await["body"], json!({"a": 1}));
+        assert_eq!(step(&stub, as_json(), (200, aws, b"")).output().await["body"], Value::Null);
+        for (status, kind) in [(200, "QuorusHttpBody"), (503, "QuorusHttpStatus")] {
+            let failure = step(&stub, as_json(), (status, "content-type: text/html", b"<p>")).failure().await;
+            assert_eq!((failure.r#type.as_str(), failure.message.contains("is not JSON")), (kind, true), "{failure:?}");
+            assert_eq!(serde_json::from_slice::<Value>(&failure.details.unwrap().data).unwrap()["body"], "<p>");
+        }
     }
 
     #[tokio::test]

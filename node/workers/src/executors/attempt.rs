@@ -113,6 +113,12 @@ impl Attempt {
         self.derived.lock().push(text.to_owned());
     }
 
+    /// Masks the message of a failure that other attempts will report, because they don't know this attempt's secrets.
+    pub(super) fn masked_for_others(&self, mut fault: Fault) -> Fault {
+        fault.0.message = self.secrets.masking(self.derived.lock().clone()).mask_text(&fault.0.message).into_owned();
+        fault
+    }
+
     /// Parses the step's request.
     pub(super) fn request<T: DeserializeOwned>(&self) -> Result<T, Fault> {
         let data = self.task.input.as_ref().map_or(&b"null"[..], |input| &input.data);
@@ -362,6 +368,11 @@ impl Fault {
     pub(super) fn retry_after(mut self, after: Option<Duration>) -> Self {
         self.0.retry_after_ms = after.map_or(0, |after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
         self
+    }
+
+    /// The least time until the next attempt.
+    pub(super) fn wait(&self) -> Duration {
+        Duration::from_millis(self.0.retry_after_ms)
     }
 
     pub(super) fn ending(self) -> Ending {

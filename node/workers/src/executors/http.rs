@@ -12,6 +12,8 @@
 //! | no connection, or no token from the login | failed | yes | no |
 //! | the connection broke, or no answer in time | failed | yes | yes |
 //!
+//! With `auth.aws`, the error code counts, too: throttling is like 429, and an error of S3 with the status 200 is like 500.
+//!
 //! If a 303 redirect was followed, every failure leaves the step in doubt: the request was carried
 //! out, and only its result can't be read.
 //!
@@ -33,7 +35,7 @@ use reqwest::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::auth::{self, Address, Auth, NoAnswer};
+use super::auth::{self, Address, Auth, AwsError, NoAnswer};
 use super::{
     Services,
     answer::Reading,
@@ -177,6 +179,10 @@ fn prepare(attempt: &Attempt) -> Result<(HttpRequest, Call, String), Fault> {
         .map_err(|_| Fault::invalid(format!("`method` {:?} is not a valid HTTP method", request.method)))?;
     let mut headers = headers(&request.headers, attempt)?;
     let body = body(&request, &mut headers)?;
+    // Without it, S3 and other servers answer 411.
+    if matches!(method, Method::POST | Method::PUT | Method::PATCH) && body.as_ref().is_none_or(Bytes::is_empty) {
+        default_header(&mut headers, "content-length", "0");
+    }
     default_header(&mut headers, "idempotency-key", &attempt.task().idempotency_key);
     let body_max = request.max_body_bytes.unwrap_or(BODY_BYTES_DEFAULT).min(quorus_engine::Payload::BYTES_MAX);
     let call = Call {
@@ -244,12 +250,18 @@ fn verdict(request: &HttpRequest, asked: &str, answer: &Answer, attempt: &Attemp
         Ok(expected) => expected,
         Err(fault) => return fault.ending(),
     };
-    let body = answer.read_body(request.answer_encoding);
+    let aws_error = match &request.auth {
+        Some(Auth::Aws(key)) if !expected || key.may_fail_with(&request.method, answer.status) => AwsError::of(answer),
+        _ => None,
+    };
+    let expected = expected && aws_error.is_none();
+    let (body, as_json) = (answer.read_body(request.answer_encoding), matches!(request.answer_encoding, Reading::Json));
     let unread = body.as_ref().err().map(|why| {
-        let remedy = if answer.body.is_ok() { " (set `answer_encoding` to its charset, or to `base64`)" } else { "" };
+        let remedy = if answer.body.is_ok() && !as_json { " (set `answer_encoding` to its charset, or to `base64`)" } else { "" };
         format!("; the body {why}{remedy}")
     });
-    let output = answer.output(body.ok(), request.keep_credentials);
+    let body = body.or_else(|why| if as_json { answer.read_body(Reading::Announced) } else { Err(why) });
+    let mut output = answer.output(body.ok(), request.keep_credentials);
     if expected && unread.is_none() {
         return succeeded(&output);
     }
@@ -258,11 +270,21 @@ fn verdict(request: &HttpRequest, asked: &str, answer: &Answer, attempt: &Attemp
         true => format!("; the {method} is not repeated where that leads: `expect: [{status}]` takes it as success"),
         false => String::new(),
     };
-    let message = format!("{method} {asked} answered {status}{hint}{}", unread.unwrap_or_default());
+    let said = aws_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+    let message = format!("{method} {asked} answered {status}{said}{hint}{}", unread.unwrap_or_default());
     if expected {
         return Fault::new("QuorusHttpBody", message).details(&output).non_retryable().ending();
     }
-    refused(Fault::new("QuorusHttpStatus", message).details(&output), answer, attempt).ending()
+    if let Some(error) = &aws_error {
+        output["aws_error"] = error.code.as_str().into();
+    }
+    let fault = Fault::new("QuorusHttpStatus", message).details(&output);
+    match aws_error {
+        Some(error) if (400..500).contains(&status) && error.may_pass() => fault.nothing_done().retry_after(wait_asked_for(answer)),
+        Some(_) if status == 200 => fault,
+        _ => refused(fault, answer, attempt),
+    }
+    .ending()
 }
 
 /// Adds to a failure what the answer's status means for it, by the table at the top of this file.

@@ -14,7 +14,7 @@
 //! - [`outgoing`]: HTTP calls, to allowed addresses ([`quorus_node_base::net::addresses`]), also after a [`redirect`].
 //! - [`outside`]: what answers these calls in a simulation.
 //! - [`answer`]: headers and bodies of answers as values. [`form`]: mappings as queries and forms.
-//! - [`auth`]: the credentials of requests: secret addresses, Basic, OAuth 2 and AWS signatures.
+//! - [`auth`]: the credentials of requests: secret addresses, Basic, OAuth 2, and the signatures and roles of AWS.
 //! - One file for each kind of step.
 //!
 //! The request of a step is defined where plans make it: in the built-in steps of `quorus_engine`.

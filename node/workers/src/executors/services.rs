@@ -18,6 +18,7 @@ pub struct Services {
     pub(super) outgoing: Outgoing,
     pub(super) secrets: Secrets,
     pub(super) tokens: super::auth::Tokens,
+    pub(super) roles: super::auth::Roles,
     pub(super) signals: Arc<dyn Signals>,
 }
 
@@ -29,7 +30,13 @@ impl Services {
         signals: Arc<dyn Signals>,
         outside: Option<Arc<dyn Outside>>,
     ) -> Self {
-        Self { outgoing: Outgoing::new(allowed_addresses).answered_by(outside), secrets, tokens: Default::default(), signals }
+        Self {
+            outgoing: Outgoing::new(allowed_addresses).answered_by(outside),
+            secrets,
+            tokens: Default::default(),
+            roles: Default::default(),
+            signals,
+        }
     }
 
     /// Executes an attempt with the executor for its task type.

@@ -102,7 +102,7 @@ pub struct HttpDefinition {
     pub body: Option<Value>,
     /// Template of a mapping that is sent as a form.
     pub form: Option<Value>,
-    /// A charset or `base64`, as which the response body is read. Empty: as the response says.
+    /// A charset, `base64` or `json`, as which the response body is read. Empty: as the response says.
     pub answer_encoding: String,
     /// True if the output also has the response headers that carry credentials.
     pub keep_credentials: bool,

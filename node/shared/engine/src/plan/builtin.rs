@@ -18,7 +18,7 @@
 //!   query?: {name: value},           secrets; added to the query of the URL
 //!   body?: any JSON,                 secrets; a text is sent as it is, everything else as JSON or as the form that the headers announce
 //!   form?: {name: value},            secrets
-//!   answer_encoding?: "base64",      or a charset
+//!   answer_encoding?: "base64",      or "json", or a charset
 //!   keep_credentials?: true,
 //!   expect: ["2xx", "404"],          statuses that mean success
 //!   max_body_bytes: 1048576,

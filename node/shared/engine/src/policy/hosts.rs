@@ -39,6 +39,10 @@ fn collect(value: &Value, host: &dyn Fn(&str) -> Option<String>, hosts: &mut BTr
             for (name, member) in members {
                 match (name.as_str(), member) {
                     ("url" | "http" | "token_url", Value::String(url)) => hosts.extend(host(url)),
+                    ("aws", aws) if aws["assume_role"].is_object() => {
+                        let given = aws["assume_role"]["sts_url"].as_str().filter(|url| !url.is_empty()).map(str::to_owned);
+                        hosts.extend(given.or_else(|| aws["region"].as_str().map(sts_url)).and_then(|url| host(&url)));
+                    }
                     // The `Host` header chooses one of several sites that share an address. So its
                     // host counts, too.
                     ("headers", Value::Object(headers)) => {
@@ -58,6 +62,11 @@ fn collect(value: &Value, host: &dyn Fn(&str) -> Option<String>, hosts: &mut BTr
         Value::Array(items) => items.iter().for_each(|item| collect(item, host, hosts)),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
+}
+
+/// Where a step assumes a role of AWS, unless it names another address.
+pub fn sts_url(region: &str) -> String {
+    format!("https://sts.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
 }
 
 /// How rules name a host that only a secret has. The name of the secret follows. No real host has a `:`.

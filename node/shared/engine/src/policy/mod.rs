@@ -16,7 +16,7 @@ mod violation;
 use std::sync::Arc;
 
 pub use compile::{Policy, PolicyDefinition, PolicyException};
-pub use hosts::{HOST_OF_SECRET, called_hosts, foreseen_hosts, host_of, secret_with_host};
+pub use hosts::{HOST_OF_SECRET, called_hosts, foreseen_hosts, host_of, secret_with_host, sts_url};
 pub use variables::{AppliedWorkflow, PolicySubject};
 pub use violation::{Denial, PolicyVerdict, PolicyViolation};
 

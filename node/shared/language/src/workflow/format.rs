@@ -33,6 +33,11 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.RepeatStep.initial", 5),
     ("quorus.v1.RepeatStep.next", 5),
     ("quorus.v1.Step.attempt_timeout_times_usual", 6),
+    ("quorus.v1.AwsAuth.assume_role", 6),
+    ("quorus.v1.ClientCredentials.private_key", 6),
+    ("quorus.v1.ClientCredentials.certificate", 6),
+    ("quorus.v1.ClientCredentials.key_id", 6),
+    ("quorus.v1.ClientCredentials.assertion_audience", 6),
     ("quorus.v1.TaskStep.on_crash", 6),
     ("quorus.v1.TaskStep.cancel_grace", 6),
     ("quorus.v1.StepDefaults.on_crash", 6),
@@ -74,7 +79,9 @@ pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
 
 fn in_message(message: &DynamicMessage) -> Option<NeededFormat> {
     let needs = message.fields().flat_map(|(field, value)| {
-        [since(&field).map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) }), in_value(value)]
+        let of_field = since(&field).map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) });
+        let reads_json = field.full_name() == "quorus.v1.HttpStep.answer_encoding" && value.as_str() == Some("json");
+        [of_field, reads_json.then(|| NeededFormat { format: 6, feature: "`answer_encoding: json`".to_owned() }), in_value(value)]
     });
     needs.flatten().max()
 }

@@ -27,6 +27,7 @@ impl Warnings {
         for (index, step) in steps.iter_mut().enumerate() {
             let path = format!("{path}[{index}]");
             let contains_once = inner_steps(step).is_some_and(|(kind, inner)| self.steps(&format!("{path}.{kind}.steps"), inner));
+            self.0.extend(super::text_answer::warning(&path, step));
             let retry = step.retry.as_ref();
             let is_once = match &step.kind {
                 _ if step.read_only => false,

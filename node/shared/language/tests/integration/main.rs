@@ -8,6 +8,7 @@ mod diagnostics;
 mod examples;
 mod formats;
 mod growth;
+mod http_auth;
 mod json;
 mod language;
 mod limits;

@@ -13,42 +13,57 @@ use percent_encoding::percent_decode_str;
 use quorus_engine::url_encoded;
 use serde::Deserialize;
 
-use super::Text;
+use super::{Text, aws_role::Role};
 use crate::executors::{
     attempt::{Attempt, Fault},
     outgoing::{self, Call},
 };
 
-/// Headers that are not signed, because proxies may change them.
-const UNSIGNED: [&str; 3] = ["idempotency-key", "traceparent", "tracestate"];
+/// Headers that are not signed, because proxies may change them. OpenSearch Serverless refuses a signed length.
+const UNSIGNED: [&str; 4] = ["content-length", "idempotency-key", "traceparent", "tracestate"];
+const BODY_HASH: &str = "x-amz-content-sha256";
 
 /// An access key, and what it signs for.
-#[derive(Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::executors) struct Key {
-    service: Text,
-    region: Text,
-    key_id: Text,
-    secret_key: Text,
+    pub(super) service: Text,
+    pub(super) region: Text,
     #[serde(default)]
-    session_token: Text,
+    pub(super) key_id: Text,
+    #[serde(default)]
+    pub(super) secret_key: Text,
+    #[serde(default)]
+    pub(super) session_token: Text,
+    pub(super) assume_role: Option<Role>,
 }
 
 impl Key {
+    fn is_for_s3(&self) -> bool {
+        matches!(self.service.0.as_str(), "s3" | "s3express") || self.service.0.starts_with("s3-")
+    }
+
+    /// True if an answer with this status of success can have an error. S3 sends the status of a long change, such as a copy, before
+    /// it knows the result. The body of a GET is an object, whatever it looks like.
+    pub(in crate::executors) fn may_fail_with(&self, method: &str, status: u16) -> bool {
+        self.is_for_s3() && status == 200 && !method.eq_ignore_ascii_case("GET")
+    }
+
     pub(super) fn sign(&self, attempt: &Attempt, call: &mut Call, time: SystemTime) -> Result<(), Fault> {
         let invalid = |error: &dyn std::error::Error| Fault::invalid(format!("the request can't be signed: {error}"));
         let mut settings = SigningSettings::default();
-        if self.service.0 == "s3" || self.service.0.starts_with("s3-") {
+        if self.is_for_s3() {
             settings.percent_encoding_mode = PercentEncodingMode::Single;
             settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
-            settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
-            // S3 signs the key of an object in its own encoding, which has escapes for characters such as `+`, `:` and `(`.
-            let segment =
-                |segment| percent_decode_str(segment).decode_utf8().map_or_else(|_| segment.to_owned(), |text| url_encoded(&text));
-            let path: Vec<String> = call.url.path().split('/').map(segment).collect();
-            call.url.set_path(&path.join("/"));
+            let path = s3_path(call.url.path())?;
+            call.url.set_path(&path);
         }
-        let token = Some(self.session_token.0.clone()).filter(|token| !token.is_empty());
+        let given_hash = call.headers.get(BODY_HASH);
+        let skips_body = self.service.0 == "vpc-lattice-svcs" || given_hash.is_some_and(|hash| hash == "UNSIGNED-PAYLOAD");
+        if skips_body || given_hash.is_some() || self.is_for_s3() || matches!(self.service.0.as_str(), "aoss" | "glacier") {
+            settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
+        }
+        let token = self.session_token.given().map(str::to_owned);
         let identity = Credentials::new(&self.key_id.0, &self.secret_key.0, token, None, "workflow").into();
         let params =
             v4::SigningParams::builder().identity(&identity).region(&self.region.0).name(&self.service.0).time(time).settings(settings);
@@ -56,7 +71,7 @@ impl Key {
 
         let signed = call.headers.iter().filter(|(name, _)| !UNSIGNED.contains(&name.as_str()));
         let headers = signed.filter_map(|(name, value)| Some((name.as_str(), std::str::from_utf8(value.as_bytes()).ok()?)));
-        let body = SignableBody::Bytes(call.body.as_deref().unwrap_or_default());
+        let body = if skips_body { SignableBody::UnsignedPayload } else { SignableBody::Bytes(call.body.as_deref().unwrap_or_default()) };
         let request = SignableRequest::new(call.method.as_str(), call.url.as_str(), headers, body).map_err(|error| invalid(&error))?;
         let (instructions, signature) = sign(request, &params).map_err(|error| invalid(&error))?.into_parts();
         for (name, value) in instructions.headers() {
@@ -68,6 +83,17 @@ impl Key {
         call.follows_redirects = false;
         Ok(())
     }
+}
+
+/// S3 signs the key of an object in its own encoding. That has escapes for characters such as `+`, `:` and `(`, but none for `/`.
+fn s3_path(path: &str) -> Result<String, Fault> {
+    let path = path.replace("%2F", "/").replace("%2f", "/");
+    let segment = |segment| percent_decode_str(segment).decode_utf8().map_or_else(|_| segment.to_owned(), |text| url_encoded(&text));
+    let segments: Vec<String> = path.split('/').map(segment).collect();
+    if segments.iter().any(|segment| matches!(segment.as_str(), "." | "..")) {
+        return Err(Fault::invalid("the key of the object has a part `.` or `..`, so its address would lead to another object"));
+    }
+    Ok(segments.join("/"))
 }
 
 #[cfg(test)]

@@ -2,8 +2,14 @@
 //!
 //! Invariant: what is derived from a secret, such as a token, is masked like the secret.
 
+mod assertion;
 mod aws;
+mod aws_answer;
+mod aws_role;
+mod logins;
 mod oauth;
+#[cfg(test)]
+mod tests;
 
 use data_encoding::BASE64;
 use quorus_engine::{SECRET_MARKER, host_of, secret_with_host};
@@ -12,7 +18,7 @@ use reqwest::{Url, header::AUTHORIZATION};
 use serde::Deserialize;
 use serde_json::Value;
 
-pub(super) use self::oauth::Tokens;
+pub(super) use self::{aws_answer::AwsError, aws_role::Roles, oauth::Tokens};
 use super::{
     attempt::{Attempt, Fault},
     outgoing::{self, Answer, Call, CallError},
@@ -21,6 +27,8 @@ use super::{
 
 /// Parts of a secret address that have this many characters are masked, too. Shorter ones would also match ordinary words.
 const PART_MIN: usize = 12;
+/// How much of a server's reason a message repeats.
+const SAID_CHARS_MAX: usize = 500;
 
 /// The `auth` of a request.
 #[derive(Deserialize)]
@@ -45,6 +53,13 @@ impl std::fmt::Debug for Auth {
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "Value")]
 pub(super) struct Text(String);
+
+impl Text {
+    /// `None` if the text is empty.
+    fn given(&self) -> Option<&str> {
+        Some(self.0.as_str()).filter(|text| !text.is_empty())
+    }
+}
 
 impl TryFrom<Value> for Text {
     type Error = &'static str;
@@ -75,7 +90,10 @@ pub(super) async fn send(services: &Services, attempt: &Attempt, auth: Option<&A
             return Err(NoAnswer::NoCredentials(Fault::invalid("`auth.basic.user` has a `:`, which Basic authentication can't express")));
         }
         Some(Auth::Basic { user, password }) => basic(attempt, &mut call, &user.0, &password.0).map_err(NoAnswer::NoCredentials)?,
-        Some(Auth::Aws(key)) => key.sign(attempt, &mut call, std::time::SystemTime::now()).map_err(NoAnswer::NoCredentials)?,
+        Some(Auth::Aws(key)) => match &key.assume_role {
+            None => key.sign(attempt, &mut call, std::time::SystemTime::now()).map_err(NoAnswer::NoCredentials)?,
+            Some(role) => return aws_role::send(services, attempt, key, role, call).await,
+        },
         Some(Auth::Oauth2(client)) => return oauth::send(services, attempt, client, call).await,
     }
     services.outgoing.send(call).await.map_err(NoAnswer::Call)

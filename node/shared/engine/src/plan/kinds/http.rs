@@ -8,7 +8,7 @@ use crate::expr::{Syntax, Template};
 use crate::plan::Problem;
 use crate::plan::check_names::no_expression;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
-use crate::{AuthDefinition, HttpDefinition, SECRET_MARKER};
+use crate::{HttpDefinition, SECRET_MARKER};
 
 /// Maximum size of a response body. A larger one might not fit into an output, together with the
 /// headers and escapes.
@@ -70,40 +70,12 @@ impl Compiler<'_> {
             self.problems.push(no_expression(&format!("{path}.answer_encoding"), "the encoding of the answer"));
         } else if !is_encoding(&http.answer_encoding) {
             let message = format!("`{}` is not the name of a charset", http.answer_encoding.escape_debug());
-            self.error(format!("{path}.answer_encoding"), "invalid-encoding", message, "for example windows-1252, or base64 for the bytes");
+            let hint = "for example windows-1252, json, or base64 for the bytes";
+            self.error(format!("{path}.answer_encoding"), "invalid-encoding", message, hint);
         }
         members.extend((!http.answer_encoding.is_empty()).then(|| literal("answer_encoding", json!(http.answer_encoding))));
         members.extend(http.keep_credentials.then(|| literal("keep_credentials", json!(true))));
         Template::object(members)
-    }
-
-    fn auth(&mut self, at: &ExpressionPosition, http: &HttpDefinition, auth: &AuthDefinition) -> Template {
-        let path = format!("{}.http.auth", at.path);
-        let required: &[&str] = match auth.method {
-            "basic" => &["user"],
-            "oauth2" => &["token_url", "client_id", "client_secret"],
-            "aws" => &["service", "region", "key_id", "secret_key"],
-            _ => {
-                self.error(path, "missing-field", "`auth` has no method", "give it exactly one of basic, oauth2 and aws");
-                return Template::Literal(Value::Null);
-            }
-        };
-        for field in required.iter().filter(|field| auth.fields.get(field).is_none()) {
-            self.error(format!("{path}.{}.{field}", auth.method), "missing-field", format!("`{field}` is missing"), "");
-        }
-        if http.headers.keys().any(|name| name.eq_ignore_ascii_case("authorization")) {
-            self.error(path, "more-than-one", "`auth` sets the header `Authorization`, which the step has, too", "remove one of them");
-        }
-        let member = |(field, value): (&String, &Value)| {
-            let below = format!(".http.auth.{}.{field}", auth.method);
-            let template = match value.as_str().filter(|_| field == "token_url") {
-                Some(url) => self.secret_url(at, &below, url),
-                None => self.template(&at.with_secrets(), &below, value),
-            };
-            (field.clone(), template)
-        };
-        let fields = auth.fields.as_object().into_iter().flatten().map(member).collect();
-        Template::object(vec![(auth.method.to_owned(), Template::object(fields))])
     }
 
     /// Compiles a URL that may have secrets.
@@ -213,7 +185,7 @@ fn method(http: &HttpDefinition) -> String {
 }
 
 fn is_encoding(name: &str) -> bool {
-    matches!(name, "" | "base64") || encoding_rs::Encoding::for_label_no_replacement(name.as_bytes()).is_some()
+    matches!(name, "" | "base64" | "json") || encoding_rs::Encoding::for_label_no_replacement(name.as_bytes()).is_some()
 }
 
 fn is_url(text: &str) -> bool {

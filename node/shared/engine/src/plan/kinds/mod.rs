@@ -7,6 +7,7 @@ mod containers;
 mod emit;
 mod gate;
 mod http;
+mod http_auth;
 mod image;
 mod people;
 mod simple;
