@@ -16,3 +16,4 @@ pub(crate) mod order;
 pub(crate) mod planned;
 pub(crate) mod repeats;
 pub(crate) mod size;
+mod text_answer;

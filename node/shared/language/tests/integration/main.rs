@@ -9,6 +9,7 @@ mod examples;
 mod formats;
 mod growth;
 mod guesses;
+mod http_auth;
 mod json;
 mod language;
 mod limits;

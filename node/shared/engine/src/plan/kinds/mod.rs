@@ -8,6 +8,7 @@ mod emit;
 mod errors;
 mod gate;
 mod http;
+mod http_auth;
 mod image;
 mod people;
 mod script;
