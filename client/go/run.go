@@ -150,18 +150,28 @@ func (r *Run) SignalOnce(ctx context.Context, id, name string, value any) error 
 
 // Approve approves a step that waits for approvals. The reason may be empty.
 func (r *Run) Approve(ctx context.Context, step, reason string) error {
-	return r.decide(ctx, step, reason, false)
+	return r.decide(ctx, step, reason, false, nil)
+}
+
+// ApproveWith is like [Run.Approve], with the values that the step asks for. They are never encrypted.
+func (r *Run) ApproveWith(ctx context.Context, step, reason string, values any) error {
+	encoded, err := payload.Encode(values)
+	if err != nil {
+		return err
+	}
+	return r.decide(ctx, step, reason, false, encoded)
 }
 
 // Reject rejects a step that waits for approvals. The step then fails.
 func (r *Run) Reject(ctx context.Context, step, reason string) error {
-	return r.decide(ctx, step, reason, true)
+	return r.decide(ctx, step, reason, true, nil)
 }
 
-func (r *Run) decide(ctx context.Context, step, reason string, reject bool) error {
+func (r *Run) decide(ctx context.Context, step, reason string, reject bool, values *quorusv1.Payload) error {
 	c := r.client
 	request := &quorusv1.ApproveStepRequest{
 		Namespace: c.namespace, RunId: r.id, Principal: c.principal, Step: step, Reason: reason, Reject: reject, RequestId: newID(),
+		Values: values,
 	}
 	return c.call(ctx, quorusv1.LifecycleService_ApproveStep_FullMethodName, request, &quorusv1.ApproveStepResponse{})
 }

@@ -101,6 +101,14 @@ def test_any_method_can_be_called_and_people_decide(quorus_cluster, name):
         assert approved.result() == {"approved_by": ["ada"]}
         assert rejected.wait().failure.type == "QuorusRejected"
 
+        asking = quorus.Workflow("asking", sequential=True)
+        asking.add("call", http={"url": "http://127.0.0.1:1"}, if_="false", errors=[{"if_": "true", "type": "Mine"}])
+        schema = {"properties": {"percent": {"type": "integer"}}}
+        asking.output = asking.add("sign", approval={"approvers": ["managers"], "input_schema": schema}).output
+        run = client.start(asking)
+        run.approve("sign", values={"percent": 5})
+        assert run.result()["values"] == {"percent": 5}
+
 
 def test_a_file_is_applied_however_it_was_saved(client, name, tmp_path):
     text = f"api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec: {{steps: [{{id: a, set: é}}]}}\n"

@@ -206,9 +206,10 @@ export class RunHandle<Output = unknown> {
     throw new AskFailedError("NoReply", `run \`${this.id}\` has ended without a reply to \`${name}\``);
   }
 
-  /** Approves a step that waits for approvals. */
-  async approve(step: string, options: ChangeOptions = {}): Promise<void> {
-    const request = { ...this.#change(options), step, requestId: randomUUID() };
+  /** Approves a step that waits for approvals. `values` are those that it asks for, and are never encrypted. */
+  async approve(step: string, options: ChangeOptions & { values?: object } = {}): Promise<void> {
+    const values = options.values ? { values: { data: Buffer.from(JSON.stringify(options.values)) } } : {};
+    const request = { ...this.#change(options), ...values, step, requestId: randomUUID() };
     await this.#session.call(LifecycleService.method.approveStep, request, options);
   }
 

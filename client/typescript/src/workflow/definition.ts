@@ -42,6 +42,7 @@ const CONDITIONS = new Set<DescField>([
   api.StepSchema.field.if,
   api.StepSchema.field.timeoutExpression,
   api.CompensationSchema.field.if,
+  api.ErrorRuleSchema.field.if,
   api.SignalStepSchema.field.match,
   api.GateStepSchema.field.condition,
   api.GateStepSchema.field.failIf,

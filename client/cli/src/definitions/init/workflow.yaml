@@ -11,6 +11,7 @@ spec:
       name: {type: string, default: world}
   defaults:
     exec: {interpreter: bash}   # a script stops at a failed line or pipe; see `quorus explain exec`
+  sequential: true              # each step waits for the one before it; without this, only `needs` makes it wait
   steps:
     - id: greet
       task: {type: exec}
@@ -18,7 +19,6 @@ spec:
         command: [echo, "hello ${input.name}"]
       retry: {max_attempts: 3}
     - id: shout
-      needs: [greet]
       task: {type: exec}
       with:
         command: tr a-z A-Z

@@ -24,6 +24,7 @@ from quorus._encryption import Encryption, cipher_of
 from quorus._errors import ApiError, AskFailed, ConfigError, QuorusError, RunFailed
 from quorus._files import StrPath, read_text
 from quorus._proto import Message, method, word
+from quorus._values import encode
 from quorus._workflow.builder import FUNCTION_LABEL, Workflow
 from quorus._workflow.trigger import Trigger
 
@@ -401,9 +402,10 @@ class AsyncRunHandle:
                         return await self._shown(event.payload, Any, uid)
         raise AskFailed("NoReply", f"run {self.id!r} has ended without a reply to `{name}`")
 
-    async def approve(self, step: str, reason: str = "") -> None:
+    async def approve(self, step: str, reason: str = "", *, values: object = None) -> None:
         """See :meth:`RunHandle.approve`."""
-        await self._change("LifecycleService/ApproveStep", step=step, reason=reason)
+        payload = None if values is None else encode(values)._asdict()
+        await self._change("LifecycleService/ApproveStep", step=step, reason=reason, values=payload)
 
     async def reject(self, step: str, reason: str) -> None:
         """See :meth:`RunHandle.reject`."""

@@ -269,9 +269,9 @@ class RunHandle:
         """
         return background.run(self._handle.ask(name, value, type=type, id=id, timeout=timeout))
 
-    def approve(self, step: str, reason: str = "") -> None:
-        """Approve a step that waits for an approval."""
-        background.run(self._handle.approve(step, reason))
+    def approve(self, step: str, reason: str = "", *, values: object = None) -> None:
+        """Approve a step that waits for an approval. ``values`` are those that it asks for, and are never encrypted."""
+        background.run(self._handle.approve(step, reason, values=values))
 
     def reject(self, step: str, reason: str) -> None:
         """Reject a step that waits for an approval, which then fails."""

@@ -55,6 +55,7 @@ class _CommonFields(TypedDict, total=False):
     description: str
     labels: Mapping[str, str]
     limits: Sequence[str]
+    errors: Sequence[Fields]
 
 
 class CompensationFields(_CommonFields, total=False):
@@ -102,6 +103,7 @@ class SpecFields(TypedDict, total=False):
     retention: Duration
     on_failure: Literal["compensate", "hold"]
     on_step_failure: Literal["cancel", "finish", "continue"]
+    sequential: bool
     search: Mapping[str, str]
     concurrency: Fields
     signals: Fields
