@@ -308,6 +308,8 @@ export class Journal {
       this.#begin(this.#beginning.shift()!);
     }
     while (!this.isReplaying && this.#log.acknowledged >= this.#barrier && !this.#mistake) {
+      // A node may refuse the start of a child run. The result of a later step would be lost with it.
+      if (this.#held[0]?.request.execute && this.#log.acknowledged < this.#log.lastChild) return;
       const open = this.#held.shift();
       if (!open) return;
       try {

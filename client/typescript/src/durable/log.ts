@@ -18,6 +18,8 @@ export class Log {
   readonly newFrom: number;
   acknowledged: number;
   acknowledgedEnds: number;
+  /** The position of the newest BEGIN of a child run that this attempt has added. */
+  lastChild = 0;
   isAppending = false;
   /** Why an append has failed. There are no further ones. */
   error: Error | undefined;
@@ -70,6 +72,7 @@ export class Log {
     const undo = child || this.#recorder.flags?.repairable ? open.entry.undo : undefined;
     const begin = this.add({ ...open.entry, kind: "begin", undo, child, value });
     open.entry = { ...open.entry, begin };
+    if (child) this.lastChild = begin;
   }
 
   /** Adds the CANCEL of a child run that has begun, unless it has one. */
