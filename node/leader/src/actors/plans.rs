@@ -163,7 +163,7 @@ impl PlanCache {
         let given = quorus_language::with_defaults(schema, &given).unwrap_or(given);
         // The message of a violation may quote a value, which those who see the run may not be allowed to see.
         let wrong = quorus_language::Schema::compile(schema).ok()?.violations(&given).into_iter().next()?;
-        Some(format!("`input{}` does not fit its `input_schema`; change the code or the schema", wrong.path))
+        Some(format!("`input{}` does not fit its `input_schema`", wrong.path))
     }
 
     fn cached(&self, digest: &[u8; 32]) -> Option<Arc<Plan>> {

@@ -174,7 +174,7 @@ pub struct NextRound {
 pub struct FunctionChild {
     /// Sequence of the event with the `Begin`. That event has the input.
     pub seq: u64,
-    /// The entry that the function will get. Its `begin` is 0 if the function never will: the run only has to be cancelled then.
+    /// The entry that the function will get; until the start is requested, with the input. Its `begin` is 0 if the function never will: the run only has to be cancelled then.
     pub entry: JournalEntry,
     /// `None` while the start has to wait, for example during a pause.
     pub run: Option<ChildState>,

@@ -41,7 +41,7 @@ pub(super) fn journaled(state: &mut StepState, seq: u64, attempt: u32, entry: &J
         JournalKind::Publish => drop(journal.published.insert(entry.name.clone(), seq)),
         JournalKind::Begin if entry.child.is_empty() => {}
         JournalKind::Begin => {
-            let entry = JournalEntry { kind: JournalKind::Wait, begin: journal.length, value: None, ..entry.clone() };
+            let entry = JournalEntry { kind: JournalKind::Wait, begin: journal.length, ..entry.clone() };
             journal.children.push(FunctionChild { seq, entry, run: None });
         }
         JournalKind::Wait => {
@@ -130,7 +130,7 @@ fn child_changed(state: &mut StepState, time: Timestamp, seq: u64, run: ChildSta
     let FunctionChild { entry, run: known, .. } = &mut children[position];
     let run = known.get_or_insert_with(|| ChildState { workflow: std::mem::take(&mut entry.child), ..run });
     match news {
-        ChildNews::Requested => {}
+        ChildNews::Requested => entry.value = None,
         ChildNews::Started => run.started = true,
         ChildNews::CancelRequested(reason) => run.cancel = Some(reason.clone()),
         ChildNews::Ended { status, output, failure, unknown_result } => {

@@ -30,9 +30,19 @@ impl<'d> Decider<'_, 'd, '_> {
         children.iter().filter(|child| is_wanted(child)).cloned().collect()
     }
 
+    fn objection_to_start(&self, instance: &Instance<'d>, child: &FunctionChild) -> Option<String> {
+        let entry = Some(&child.entry).filter(|entry| child.run.is_none() && entry.repairable)?;
+        self.objection_to_child(instance, &entry.child, entry.value.as_ref(), true)
+    }
+
+    /// Why a child run that has its `Begin` can't start. That blocks the function at its next wait.
+    pub(super) fn held_child(&self, instance: &Instance<'d>) -> Option<String> {
+        self.draft.current(instance)?.function_children().iter().find_map(|child| self.objection_to_start(instance, child))
+    }
+
     /// Requests the child runs that wait for their start, under the rules for an attempt. Returns false if none waits.
     pub(in crate::decide) fn start_children(&mut self, instance: &Instance<'d>) -> bool {
-        let waiting = self.begun_children(instance, |child| child.run.is_none());
+        let waiting = self.begun_children(instance, |child| child.run.is_none() && self.objection_to_start(instance, child).is_none());
         if waiting.is_empty() || !self.may_go_on(instance) {
             return false;
         }

@@ -73,7 +73,8 @@ impl<'d> Decider<'_, 'd, '_> {
         if !self.has_newer_functions() && !matches!(entry.kind, JournalKind::Step | JournalKind::Publish) {
             return Some(format!("the entry `{}` needs format 6; upgrade all nodes", entry.name));
         }
-        self.objection_to_child(instance, &entry.child, entry.value.as_ref(), entry.repairable)
+        // A refusal would lose the results of the steps that run meanwhile. So the child of a repairable function waits.
+        self.objection_to_child(instance, &entry.child, None, false).filter(|_| !entry.repairable)
     }
 
     /// The entry without the fields that the format lacks.

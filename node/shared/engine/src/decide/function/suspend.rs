@@ -57,7 +57,7 @@ impl<'d> Decider<'_, 'd, '_> {
             let of_child = || self.objection_to_child(instance, &wait.child, wait.child_input.as_ref(), is_repairable);
             self.objection_to_signals(&wait.signals).or_else(of_child)
         };
-        of_waits.or_else(|| journal::lacks_room(journal, std::slice::from_ref(&wait.entry)))
+        of_waits.or_else(|| self.held_child(instance)).or_else(|| journal::lacks_room(journal, std::slice::from_ref(&wait.entry)))
     }
 
     pub(super) fn objection_to_signals(&self, names: &[String]) -> Option<String> {
@@ -95,6 +95,8 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// Begins the wait that the step's attempt has just ended with. It may be over at once.
     pub(in crate::decide) fn begin_wait(&mut self, instance: &Instance<'d>) {
+        // These are the children that have blocked an earlier attempt.
+        self.start_children(instance);
         let Some((wait, due)) = self.draft.current(instance).and_then(|state| Some((state.suspension()?.clone(), state.due))) else {
             return;
         };

@@ -32,7 +32,7 @@ pub(in crate::decide) fn poll(
     let journal = state.journal.as_deref().unwrap_or(&empty);
     let is_right = journal.length == offset && decider.objection_to_waits(journal, waits).is_none();
     let has_room = lacks_room(journal, &[JournalEntry::default()]).is_none();
-    if is_right && has_room && decider.may_go_on(&instance) && decider.spent(&instance).is_none() {
+    if is_right && has_room && decider.held_child(&instance).is_none() && decider.may_go_on(&instance) && decider.spent(&instance).is_none() {
         decider.end_waits(&instance, waits);
     }
     Ok(())
