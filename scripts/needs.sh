@@ -18,6 +18,7 @@ has() { # has PROGRAM...
 
 # Debian keeps these servers out of the PATH of most users.
 has_nats() { PATH=$PATH:/usr/sbin has nats-server; }
+has_mariadb() { PATH=$PATH:/usr/sbin has mariadbd mariadb-install-db; }
 has_postgres() { has psql && { has initdb pg_ctl || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; }; }
 has_smtp() { /usr/bin/python3 -c 'import aiosmtpd' 2>/dev/null; }
 
@@ -31,6 +32,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     curl) has curl || echo "apt-get install curl" ;;
     git) has git || echo "apt-get install git" ;;
     go) scripts/go.sh find 2>/dev/null || echo "put Go 1.26 or later, or micromamba, into PATH, and run scripts/go.sh install" ;;
+    mariadb) has_mariadb || echo "apt-get install mariadb-server-core mariadb-client-core" ;;
     mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
@@ -72,6 +74,7 @@ install() {
     has git || packages+=(git)
     has sqlite3 || packages+=(sqlite3)
     has_postgres || packages+=(postgresql)
+    has_mariadb || packages+=(mariadb-server-core mariadb-client-core)
     has_nats || packages+=(nats-server)
     has_smtp || packages+=(python3-aiosmtpd)
     has ip || packages+=(iproute2)

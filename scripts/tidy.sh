@@ -79,7 +79,7 @@ folders() { # folders OPTION...: the folders of our crates in that `cargo tree`
     tree=$(cargo tree --locked --prefix none "$@") || return
     sed -n 's|.*(ROOT/\([^)]*\)).*|\1|p' <<<"${tree//"$(pwd -P)"/ROOT}" | sort -u
 }
-of_clients=$(folders --edges normal,build --package quorus-client --package quorus-kube)
+of_clients=$(folders --edges normal,build --package quorus-client --package quorus-kube --package quorus-sql)
 for folder in $of_clients; do
     [[ $folder != node* || $folder == node/shared/* ]] || complain "$folder: clients need it, but it is not in node/shared"
 done
