@@ -99,7 +99,7 @@ test-libraries: setup ## The long checks of the libraries and the HTTP API: defa
 
 .PHONY: test-deploy
 test-deploy: setup ## Packages, chart, containers and pods on real systemd, Docker and Kubernetes; needs root (ONLY=compose)
-	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-kube --bin quorus-chaos --bin quorus-bench --profile $(or $(PROFILE),measure)
+	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-kube --bin quorus-sql --bin quorus-chaos --bin quorus-bench --profile $(or $(PROFILE),measure)
 	QUORUS_PROGRAMS=$(call programs,$(or $(PROFILE),measure)) deploy/tests/run.sh $(if $(ONLY),-k '$(ONLY)')
 
 .PHONY: check

@@ -14,6 +14,7 @@ CRATES = {
     "quorusd": "quorus-node",
     "quorus": "quorus-client",
     "quorus-kube": "quorus-kube",
+    "quorus-sql": "quorus-sql",
     "quorus-chaos": "quorus-chaos",
     "quorus-bench": "quorus-benches",
 }

@@ -4,7 +4,7 @@
 #   deploy/pack.sh PROGRAMS OUT [FORM...]    FORM is archive, deb, wheel, image, chart or tools; by default all are made
 #   deploy/pack.sh --prepare [FORM...]       only installs what the forms need, and prints the names of their programs
 #
-# The package `quorus` has `quorusd`, `quorus` and `quorus-kube`. With `tools`, each of archive, deb and wheel is also made
+# The package `quorus` has `quorusd`, `quorus`, `quorus-kube` and `quorus-sql`. With `tools`, each of archive, deb and wheel is also made
 # for the package `quorus-tools`, which has `quorus-chaos` and `quorus-bench`.
 #
 # KUBECTL                 the kubectl for the image; by default that of conda-forge
@@ -49,7 +49,7 @@ prepare() { # prepare FORM
 # These two lay out the files that all forms of a package have, as they are below /usr.
 stage_quorus() {
     local program share=$root/share
-    stage quorusd quorus quorus-kube
+    stage quorusd quorus quorus-kube quorus-sql
     mkdir -p "$share"/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
     for program in quorusd quorus; do
         "$root/bin/$program" completions bash >"$share/bash-completion/completions/$program"
@@ -176,7 +176,7 @@ if [[ ${1:-} == --prepare ]]; then words=("${@:2}"); else
     programs=$1 out=$2 words=("${@:3}")
 fi
 ((${#words[@]})) || words=(archive deb wheel image chart tools)
-forms=() tools_forms=() needed=(quorusd quorus quorus-kube)
+forms=() tools_forms=() needed=(quorusd quorus quorus-kube quorus-sql)
 for word in "${words[@]}"; do
     [[ $word == tools ]] || forms+=("$word")
     if [[ " ${words[*]} " == *" tools "* && $word =~ ^(archive|deb|wheel)$ ]]; then tools_forms+=("$word"); fi
@@ -187,8 +187,8 @@ if [[ " ${words[*]} " == *" tools "* ]]; then
 fi
 
 if [[ $1 != --prepare ]]; then
-    [[ -x $programs/quorusd && -x $programs/quorus && -x $programs/quorus-kube ]] ||
-        fail "$programs must have the programs quorusd, quorus and quorus-kube; \`make dist\` builds them"
+    [[ -x $programs/quorusd && -x $programs/quorus && -x $programs/quorus-kube && -x $programs/quorus-sql ]] ||
+        fail "$programs must have the programs quorusd, quorus, quorus-kube and quorus-sql; \`make dist\` builds them"
     ((${#tools_forms[@]} == 0)) || [[ -x $programs/quorus-chaos && -x $programs/quorus-bench ]] ||
         fail "for the tools, $programs must have the programs quorus-chaos and quorus-bench; \`make dist\` builds them"
     "$deploy/portable.sh" "${needed[@]/#/"$programs/"}" || [[ ${PORTABLE:-} == 0 ]] ||

@@ -4,7 +4,7 @@
 #   deploy/tests/run.sh                        all checks
 #   deploy/tests/run.sh -k compose             those whose names contain a word; all arguments go to pytest
 #
-# QUORUS_PROGRAMS    the folder with quorusd, quorus, quorus-kube, quorus-chaos and quorus-bench; by default that of the profile `measure`
+# QUORUS_PROGRAMS    the folder with quorusd, quorus, quorus-kube, quorus-sql, quorus-chaos and quorus-bench; by default that of the profile `measure`
 # QUORUS_PACKAGES    the folder with what deploy/pack.sh made of them; by default they are packed now
 # QUORUS_SANDBOX     a sandbox to use and keep; by default a new one is made and removed
 set -euo pipefail

@@ -11,7 +11,7 @@ import zipfile
 import pytest
 from support import ROOT, run
 
-PROGRAMS = ["quorus", "quorusd", "quorus-kube"]
+PROGRAMS = ["quorus", "quorusd", "quorus-kube", "quorus-sql"]
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +102,7 @@ def test_packing_refuses_a_folder_without_programs_and_keeps_the_old_files(tmp_p
     (tmp_path / "SHA256SUMS").write_text("0  quorus-old.tar.gz\n")
     (tmp_path / "quorus-old.tar.gz").touch()
     said = run("bash", "-c", '! "$@" 2>&1', "bash", ROOT / "deploy/pack.sh", tmp_path, tmp_path, "archive")
-    assert "must have the programs quorusd, quorus and quorus-kube" in said
+    assert "must have the programs quorusd, quorus, quorus-kube and quorus-sql" in said
     assert (tmp_path / "quorus-old.tar.gz").exists()
 
 

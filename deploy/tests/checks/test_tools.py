@@ -136,7 +136,7 @@ def test_the_image_has_no_tools_until_the_recipe_of_the_manual_adds_them(package
     def inside(image, script):
         return run("podman", "run", "--rm", "--network=none", image, "sh", "-ec", script)
 
-    assert inside(image, "cd /usr/bin; echo quorus*") == "quorus quorus-kube quorusd"
+    assert inside(image, "cd /usr/bin; echo quorus*") == "quorus quorus-kube quorus-sql quorusd"
     (archive,) = packages.glob("quorus_tools-*.tar.gz")
     shutil.copy(archive, tmp_path)
     (tmp_path / "Containerfile").write_text(manual_block("docs/install.md", "FROM scratch AS tools"))
@@ -150,7 +150,10 @@ def test_the_image_has_no_tools_until_the_recipe_of_the_manual_adds_them(package
 
 @pytest.mark.parametrize(
     ("forms", "programs"),
-    [("archive", "quorusd quorus quorus-kube"), ("tools archive", "quorusd quorus quorus-kube quorus-chaos quorus-bench")],
+    [
+        ("archive", "quorusd quorus quorus-kube quorus-sql"),
+        ("tools archive", "quorusd quorus quorus-kube quorus-sql quorus-chaos quorus-bench"),
+    ],
 )
 def test_the_tools_are_built_only_if_they_are_packed(forms, programs):
     assert run(ROOT / "deploy/pack.sh", "--prepare", *forms.split()) == programs
@@ -161,6 +164,6 @@ def test_packing_refuses_tools_without_a_form_or_without_their_programs(programs
         return run("bash", "-c", '! "$@" 2>&1', "bash", ROOT / "deploy/pack.sh", *arguments)
 
     assert "the tools need a form" in refusal("--prepare", "chart", "tools")
-    for program in ["quorusd", "quorus", "quorus-kube"]:
+    for program in ["quorusd", "quorus", "quorus-kube", "quorus-sql"]:
         (tmp_path / program).symlink_to(programs / program)
     assert "must have the programs quorus-chaos and quorus-bench" in refusal(tmp_path, tmp_path, "archive", "tools")
