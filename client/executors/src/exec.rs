@@ -66,6 +66,9 @@ pub const TASK_TYPE: &str = "exec";
 /// Default of [`Exec::capture_bytes`]: the limit of a value.
 pub const CAPTURE_BYTES_DEFAULT: usize = PAYLOAD_BYTES_MAX;
 
+/// The program of the template `quorus/sql`.
+const SQL_PROGRAM: &str = "quorus-sql";
+
 /// How long to read the pipes after the command has ended. A process that it left running may keep
 /// them open.
 const PIPE_GRACE: Duration = Duration::from_millis(500);
@@ -215,6 +218,10 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
         output[name] = value;
     }
     let named = if status.success() { Named::default() } else { Named::read(&context, failure_file.path()) };
+    let is_masked = |value: &Value| Some(value.to_string()).is_some_and(|text| context.without_secrets(&text, None) != text);
+    for name in ["json", "results"].into_iter().filter(|name| status.success() && output.get(name).is_some_and(is_masked)) {
+        context.log(format!("the output's `{name}` has the value of a secret; later steps get `***` in its place"));
+    }
     match results.and(stored.map_err(TaskError::from)) {
         Ok(_) => verdict(&context, status, &streams.stderr, named, output.into()),
         Err(error) => Err(error.details(output)),
@@ -291,7 +298,7 @@ fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), Ta
                 .split_first()
                 .filter(|(program, _)| !program.is_empty())
                 .ok_or_else(|| TaskError::invalid_input("`command` is empty"))?;
-            let mut command = Command::new(program);
+            let mut command = Command::new(own_program(program).unwrap_or_else(|| program.into()));
             command.args(arguments);
             (command, program.clone())
         }
@@ -330,6 +337,11 @@ fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), Ta
     Ok((command, program))
 }
 
+/// Finds a program of Quorus that a shipped template starts. The folder of a package need not be in `PATH`.
+fn own_program(name: &str) -> Option<PathBuf> {
+    (name == SQL_PROGRAM).then(std::env::current_exe)?.ok().map(|this| this.with_file_name(name)).filter(|path| path.is_file())
+}
+
 /// Converts an element of `command` to an argument. A number keeps the digits that it has in JSON.
 pub(super) fn argument(index: usize, value: &Value) -> Result<String, TaskError> {
     let found = match value {
@@ -345,7 +357,9 @@ pub(super) fn argument(index: usize, value: &Value) -> Result<String, TaskError>
 fn not_started(program: &str, error: &io::Error) -> TaskError {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            TaskError::failed("CommandNotFound", format!("`{program}` was not found on this worker")).non_retryable().nothing_done()
+            let remedy =
+                if program == SQL_PROGRAM { "; each package of Quorus has it, and in a checkout `make build` compiles it" } else { "" };
+            TaskError::failed("CommandNotFound", format!("`{program}` was not found on this worker{remedy}")).non_retryable().nothing_done()
         }
         io::ErrorKind::PermissionDenied => {
             TaskError::failed("CommandNotExecutable", format!("`{program}` can't be executed: {error}")).non_retryable().nothing_done()

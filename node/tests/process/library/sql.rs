@@ -1,4 +1,4 @@
-//! Tests `quorus/sqlite`, `quorus/postgres-query` and `quorus/postgres-execute`.
+//! Tests `quorus/sql`, `quorus/sqlite`, `quorus/postgres-query` and `quorus/postgres-execute`. `client/sql` has the tests of the drivers.
 
 use std::{
     fs,
@@ -9,13 +9,43 @@ use std::{
     process::Command,
 };
 
+use quorus_proto::v1::RunStatus;
 use serde_json::{Value, json};
 
 use super::{ODD, PASSWORD, SECRET, Site, with};
 use crate::{
-    examples::scenarios::{sql, stdout},
+    examples::scenarios::{output_of, sql, stdout},
     harness::reserved_port,
 };
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sql_gives_rows_and_files_and_retries_only_outages() {
+    let site = Site::start(&[]).await;
+    let database = format!("sqlite:{}", site.path("shop.db").display());
+    let create = "create table notes (text); insert into notes values (:text), (:secret), (:none); select * from notes";
+    let id =
+        site.begin("sql", &json!({"database": database, "sql": create, "parameters": {"text": ODD, "secret": SECRET, "none": null}}), &[]);
+    let rows = json!([{"text": ODD}, {"text": "***"}, {"text": null}]);
+    assert_eq!(output_of(&site.ends(&id, RunStatus::Succeeded).await), json!({"rows": rows, "count": 3, "changed": 3, "file": null}));
+    assert!(site.cli(&["runs", "logs", &id]).contains("has the value of a secret"));
+
+    let query = json!({"database": database, "sql": "select count(*) n from notes", "read_only": true, "file": "rows.csv"});
+    let print = json!({"command": "cat in/rows", "files": {"in": {"rows": "${steps.it.output.file}"}}});
+    let steps = json!([{"id": "it", "use": "quorus/sql", "with": query}, {"id": "print", "needs": ["it"], "task": {"type": "exec"}, "with": print}]);
+    let id = site.begin_spec(&json!({"steps": steps, "output": "${steps.print.output.stdout}"}), &json!({}));
+    assert_eq!(output_of(&site.ends(&id, RunStatus::Succeeded).await), "n\n3\n");
+
+    let closed = format!("postgresql://ann@127.0.0.1:{}/shop", reserved_port());
+    for (database, kind, text, attempts) in
+        [(database, "SqlError", "line 1: no such table: ordres", 1), (closed, "SqlUnavailable", "refused", 2)]
+    {
+        let steps = json!([{"id": "it", "use": "quorus/sql", "with": {"database": database, "sql": "delete from ordres"}}]);
+        let id = site.begin_spec(&json!({"defaults": {"retry": {"max_attempts": 2}}, "steps": steps}), &json!({}));
+        let failure = site.ends(&id, RunStatus::Failed).await.failure.unwrap();
+        assert!(failure.r#type == kind && failure.message.contains(text), "{failure:?}");
+        assert_eq!(site.cli(&["runs", "logs", &id]).matches("error: ").count(), attempts);
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs sqlite"]
@@ -38,6 +68,11 @@ async fn sqlite_binds_parameters_and_executes_all_statements_or_none() {
 
     site.fails("sqlite", &call("delete from notes;\nselect * from missing", json!({})), "no such table").await;
     site.fails("sqlite", &call("insert into notes values (:text)", json!({"text": "a\0b"})), "U+0000").await;
+    site.fails("sqlite", &call("delete from notes; select 1 id, 'a\",' b, 2 id", json!({})), "two columns have the name \"id\"").await;
+    site.fails("sqlite", &call(".print a", json!({})), "syntax error").await;
+    let orphan =
+        "pragma foreign_keys = on; create table p (id integer primary key); create table c (p references p); insert into c values (9)";
+    site.fails("sqlite", &call(orphan, json!({})), "FOREIGN KEY").await;
     assert_eq!(stored(), format!("{ODD}\n{PASSWORD}\n"));
 }
 
@@ -104,6 +139,16 @@ async fn postgres_quotes_parameters_and_executes_all_statements_or_none() {
     assert_eq!(rows(select, values.clone()).await, json!([values]));
     assert_eq!(site.output(EXECUTE, &call("update notes set text = '' where false", json!({}))).await, json!({"changed": 0}));
 
+    let pasted = "select :'a'::int a, :b b, $x$ ; :'a' $x$ || e'\\';' c, 1 d, 1 d /* /* ' */ ; */; -- it's the end\n";
+    assert_eq!(rows(pasted, json!({"a": null, "b": 7})).await, json!([{"a": null, "b": 7, "c": " ; :'a' ';", "d": 1}]));
+
+    let marker = site.path("executed");
+    let command = format!("7 \\! touch {}", marker.display());
+    site.fails(QUERY, &call("select :id", json!({"id": command})), "syntax error").await;
+    site.fails(EXECUTE, &call(&format!("select {command}"), json!({})), "syntax error").await;
+    assert!(!marker.exists());
+    site.fails(QUERY, &call("select 1001 id, 7 id", json!({})), "two columns have the name id").await;
+    site.fails(QUERY, &call("select repeat('x', 1100000) a", json!({})), "SqlResultTooLarge").await;
     site.fails(EXECUTE, &call("delete from notes;\nselect * from missing", json!({})), "\"missing\" does not exist").await;
     site.fails(EXECUTE, &call("delete from notes; select :'unknown'", json!({})), "syntax error").await;
     site.fails(EXECUTE, &call("delete from notes where text = :'text'", json!({"text": "a\0b"})), "Unicode").await;

@@ -131,6 +131,7 @@ impl<'t> Expander<'t> {
             return group;
         }
         let used = self.give_parameters(path, (name, template), &mut step.with, &mut group);
+        shipped::let_reads_repeat(template, &mut group.steps);
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: step.id.clone(), used });
 
         let inner = format!("{path}.group.steps");

@@ -22,7 +22,7 @@ use crate::{
 pub(super) type Known = BTreeMap<String, Value>;
 
 /// The sources of the expressions in a text. One with braces is cut at the first, which is enough to tell what it is.
-fn expressions(text: &str) -> impl Iterator<Item = (std::ops::Range<usize>, &str)> {
+pub(super) fn expressions(text: &str) -> impl Iterator<Item = (std::ops::Range<usize>, &str)> {
     let starts = text.match_indices("${").map(|(at, _)| at).filter(|at| !text[..*at].ends_with('$'));
     starts.map(|at| {
         let end = text[at..].find('}').map_or(text.len(), |length| at + length);

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use quorus_proto::v1::{StepTemplate, TemplateSpec, step::Kind};
+use quorus_proto::v1::{Step, StepTemplate, TemplateSpec, step::Kind};
 
 use super::library::Entry;
 
@@ -14,8 +14,18 @@ macro_rules! texts {
 }
 
 /// The name and the text of each template that comes with Quorus.
-pub const SHIPPED: [(&str, &str); 9] =
-    texts!["download", "email", "git-checkout", "kubectl-apply", "postgres-execute", "postgres-query", "slack", "sqlite", "terraform"];
+pub const SHIPPED: [(&str, &str); 10] = texts![
+    "download",
+    "email",
+    "git-checkout",
+    "kubectl-apply",
+    "postgres-execute",
+    "postgres-query",
+    "slack",
+    "sql",
+    "sqlite",
+    "terraform"
+];
 
 /// Each is read when it is first used.
 static ENTRIES: [OnceLock<Option<Entry>>; SHIPPED.len()] = [const { OnceLock::new() }; SHIPPED.len()];
@@ -58,6 +68,15 @@ pub(super) fn add_later_fields(copy: &mut TemplateSpec) {
         task.cancel_grace = task.cancel_grace.or(original.cancel_grace);
         if task.on_crash == 0 {
             task.on_crash = original.on_crash;
+        }
+    }
+}
+
+/// A step that a parameter has made `read_only` may be repeated, although it has `on_crash: fail` for other uses.
+pub(super) fn let_reads_repeat(template: &TemplateSpec, steps: &mut [Step]) {
+    for step in steps.iter_mut().filter(|step| step.read_only && entry(&template.copied_from).is_some()) {
+        if let Some(Kind::Task(task)) = &mut step.kind {
+            task.on_crash = 0;
         }
     }
 }

@@ -1,15 +1,19 @@
-//! Warns of steps that can be executed twice, although their definition seems to forbid that.
+//! Warns of steps that can be executed twice, although their definition seems to forbid that. The same pass finds the traps of SQL.
 
 use quorus_engine::Problem;
 use quorus_proto::v1::{HttpStep, OnCrash, RetryPolicy, Step, TaskStep, Workflow, compensation, step::Kind};
 
 use super::size::{Age, Size};
-use crate::templates::{expand, inner_steps, origins::Traced};
+use crate::templates::{
+    expand, inner_steps,
+    origins::{Origins, Traced},
+    sql,
+};
 
 pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     let mut spec = workflow.spec.clone().unwrap_or_default();
     let origins = expand::resolve(&mut spec, &Size::new(Age::New), &mut Vec::new());
-    let mut found = Warnings(Vec::new());
+    let mut found = Warnings(Vec::new(), &origins);
     for (path, steps) in
         [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)]
     {
@@ -18,14 +22,17 @@ pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     origins.trace(found.0)
 }
 
-struct Warnings(Vec<Problem>);
+struct Warnings<'o>(Vec<Problem>, &'o Origins);
 
-impl Warnings {
+impl Warnings<'_> {
     /// Returns true if one of the steps, at any depth, has `on_crash: fail` and nothing that undoes it.
     fn steps(&mut self, path: &str, steps: &mut [Step]) -> bool {
         let mut has_once = false;
         for (index, step) in steps.iter_mut().enumerate() {
             let path = format!("{path}[{index}]");
+            if let (Some(used), Some(with)) = (self.1.uses.get(&path), &step.with) {
+                self.0.extend(sql::warnings(&path, &used.template, &serde_json::from_str(&with.json).unwrap_or_default()));
+            }
             let contains_once = inner_steps(step).is_some_and(|(kind, inner)| self.steps(&format!("{path}.{kind}.steps"), inner));
             let retry = step.retry.as_ref();
             let is_once = match &step.kind {

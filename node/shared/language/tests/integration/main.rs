@@ -16,5 +16,6 @@ mod on_crash;
 mod reading;
 mod reference;
 mod round_trip;
+mod sql;
 mod surface;
 mod templates;
