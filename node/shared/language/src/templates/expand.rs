@@ -149,6 +149,7 @@ impl<'t> Expander<'t> {
             return group;
         }
         let used = self.give_parameters(path, (name, template), with, &mut group);
+        shipped::let_reads_repeat(template, &mut group.steps);
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: id.to_owned(), used });
 
         let inner = format!("{path}.group.steps");

@@ -19,5 +19,6 @@ mod order;
 mod reading;
 mod reference;
 mod round_trip;
+mod sql;
 mod surface;
 mod templates;
