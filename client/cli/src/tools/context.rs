@@ -177,7 +177,12 @@ pub(crate) fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
             if !given.endpoints.is_empty() {
                 // Refuse a malformed address now, instead of with the first command that uses it.
                 let (endpoints, connector) = (given.endpoints.clone(), globals.connector()?);
-                quorus_sdk::Client::new(quorus_sdk::Options { endpoints, connector, ..Default::default() })?;
+                quorus_sdk::Client::new(quorus_sdk::Options {
+                    endpoints,
+                    connector,
+                    encryption: globals.encryption.clone(),
+                    ..Default::default()
+                })?;
             }
             contexts.contexts.insert(name.clone(), given);
             if use_it || contexts.contexts.len() == 1 {

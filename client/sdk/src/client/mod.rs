@@ -92,6 +92,7 @@ impl fmt::Debug for Inner {
 impl Client {
     /// Checks the options and creates a client. It does not connect yet.
     pub fn new(options: Options) -> Result<Self, Error> {
+        crate::Encryption::warn_if_missing(options.encryption.as_ref());
         let credential = match &options.credential_source {
             Some(source) => Credential::Source(source.clone()),
             None => Credential::new(options.credential.as_deref()),

@@ -18,7 +18,13 @@ mod tests;
 #[cfg(test)]
 mod vectors;
 
-use std::{collections::VecDeque, path::Path, sync::Arc};
+use std::{
+    collections::VecDeque,
+    ffi::OsString,
+    io::Write as _,
+    path::Path,
+    sync::{Arc, Once},
+};
 
 use quorus_proto::v1::Payload;
 use quorus_rules::{ENCRYPTED_MARKER, PayloadFault};
@@ -33,6 +39,12 @@ const OPAQUE: &str = "quorus-encrypted+";
 const MASKED_MAX: usize = 100;
 /// Shorter texts are not masked, because they occur in lines by chance.
 const MASKED_BYTES_MIN: usize = 4;
+const KEYS: &str = "QUORUS_ENCRYPTION_KEYS";
+const FIELDS: &str = "QUORUS_ENCRYPT";
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
 
 /// Why a value can't be encrypted or decrypted. Never contains the value or a key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,6 +101,37 @@ impl Encryption {
         let bytes = read_file(path, None).map_err(|error| unusable(error.to_string()))?;
         let text = String::from_utf8(bytes).map_err(|_| unusable("it is not text".to_owned()))?;
         Self::from_text(&text)
+    }
+
+    /// Reads the keys from the file that `QUORUS_ENCRYPTION_KEYS` names, and the fields from `QUORUS_ENCRYPT`: names separated by
+    /// commas, or `.` for whole values. `None` if neither variable is set.
+    pub fn from_env() -> Result<Option<Self>, EncryptionError> {
+        Self::from_variables(variable(KEYS), variable(FIELDS))
+    }
+
+    fn from_variables(keys: Option<OsString>, fields: Option<OsString>) -> Result<Option<Self>, EncryptionError> {
+        let unusable = |why: String| Err(EncryptionError::Keys(why));
+        match keys {
+            None if fields.is_none() => Ok(None),
+            None => unusable(format!("{FIELDS} is set, but {KEYS} is not")),
+            Some(keys) if keys.to_string_lossy().starts_with("vault:") => {
+                unusable(format!("{KEYS} must name a file, and not a path in Vault"))
+            }
+            Some(keys) => {
+                let fields = fields.unwrap_or_default().to_string_lossy().into_owned();
+                Ok(Some(Self::from_file(keys)?.fields(fields.split(',').map(str::trim).filter(|field| !field.is_empty()))))
+            }
+        }
+    }
+
+    /// Warns once if the environment asks for encryption, and a client or a worker has none.
+    pub(crate) fn warn_if_missing(chosen: Option<&Self>) {
+        static WARNED: Once = Once::new();
+        if chosen.is_none() && variable(FIELDS).is_some() {
+            // Not with `tracing`, because a program without a subscriber would show nothing. A closed stderr is no error.
+            let warning = format!("warning: {FIELDS} is set, but this program encrypts nothing: give it `Encryption::from_env()`");
+            WARNED.call_once(|| drop(writeln!(std::io::stderr(), "{warning}")));
+        }
     }
 
     /// Encrypts these fields of inputs, signals and outputs, if they exist: `card`, or

@@ -97,3 +97,18 @@ fn errors_have_neither_keys_nor_values() {
     assert!(Encryption::from_text(&(key("k1", 1) + &key("k1", 2))).is_err());
     assert_eq!(format!("{:?}", encryption().keys), "{\"k1\"}");
 }
+
+#[test]
+fn the_variables_name_keys_and_fields() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("k1:{}=\n", "A".repeat(43))).unwrap();
+    let read =
+        |keys: Option<&std::ffi::OsStr>, fields: Option<&str>| Encryption::from_variables(keys.map(Into::into), fields.map(Into::into));
+    let paths =
+        |fields| read(Some(file.path().as_os_str()), fields).unwrap().unwrap().paths.iter().map(|path| path.join("/")).collect::<Vec<_>>();
+    assert_eq!(paths(Some("card, patient.name,")), ["card", "patient/name"]);
+    assert_eq!(paths(Some(".")), [""]);
+    assert!(paths(None).is_empty() && read(None, None).unwrap().is_none());
+    assert!(read(None, Some("card")).unwrap_err().to_string().contains("QUORUS_ENCRYPTION_KEYS is not"));
+    assert!(read(Some("vault:a#b".as_ref()), None).unwrap_err().to_string().contains("must name a file"));
+}

@@ -265,6 +265,7 @@ impl WorkerBuilder {
         if !self.prices.is_empty() {
             labels.insert(quorus_proto::PRICES_LABEL.to_owned(), self.prices.iter().map(Price::unit).collect::<Vec<_>>().join(" "));
         }
+        Encryption::warn_if_missing(self.encryption.as_ref());
         let shared = Shared {
             registry: self.registry,
             ledger: self.ledger,
