@@ -166,8 +166,9 @@ async fn export(args: &Export, globals: &Globals) -> Result<(), Failure> {
     });
     let silent = silent.await.map_err(|failure| failure.within("the export is not complete"))?;
     if let Some(file) = file {
-        file.finish()?;
-        term::remark(globals, &format!("wrote {} to {}", plural(written, "line"), args.to));
+        let elsewhere = if silent.is_empty() { file.finish().map(|()| None) } else { file.finish_partial() }?;
+        let place = elsewhere.map_or_else(|| args.to.clone(), |path| format!("{}; {} stays as it was", path.display(), args.to));
+        term::remark(globals, &format!("wrote {} to {place}", plural(written, "line")));
     }
     term::note(&missing_logs(&gone));
     complete(&silent)

@@ -28,6 +28,12 @@ async fn a_deletion_is_known_although_the_files_of_its_node_are_lost() {
     cluster.wipe(2);
     let left = other.list_audit_entries(by_ada(false)).await.unwrap();
     assert_eq!((left.entries, left.missing_nodes), (Vec::new(), vec![2]));
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("audit.jsonl");
+    std::fs::write(&file, "complete\n").unwrap();
+    let done = quorus(&cluster).args(["audit", "export", "--to"]).arg(&file).stderr(Stdio::piped()).output().unwrap();
+    assert_eq!((done.status.code(), std::fs::read_to_string(&file).unwrap().as_str()), (Some(6), "complete\n"));
+    assert!(folder.path().join("audit.jsonl.partial").exists(), "{}", String::from_utf8_lossy(&done.stderr));
     let kept = eventually("the cluster knows the change", || async {
         other.list_audit_entries(by_ada(true)).await.ok()?.entries.into_iter().next()
     })

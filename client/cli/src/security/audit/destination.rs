@@ -1,4 +1,4 @@
-//! The file of `quorus audit export`. An export that fails leaves an earlier one as it was.
+//! The file of `quorus audit export`. An export that fails or lacks lines leaves an earlier one as it was.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -10,9 +10,9 @@ use std::{
 use tempfile::NamedTempFile;
 
 pub(super) enum Destination {
-    /// A new or empty file, a pipe or a device, or a file in a folder that can't be written.
+    /// A new or empty file, a pipe or a device.
     Direct(File),
-    /// Replaces the file at `path` when it is complete.
+    /// Replaces the file at `path` when it is complete. `new` is beside it, unless that folder can't be written.
     Replacing { new: NamedTempFile, path: PathBuf },
 }
 
@@ -24,11 +24,7 @@ impl Destination {
             return Ok(Self::Direct(file));
         }
         let path = fs::canonicalize(path)?;
-        let Some(new) = path.parent().and_then(|folder| NamedTempFile::new_in(folder).ok()) else {
-            file.set_len(0)?;
-            return Ok(Self::Direct(file));
-        };
-        new.as_file().set_permissions(old.permissions())?;
+        let new = path.parent().and_then(|folder| NamedTempFile::new_in(folder).ok()).map_or_else(NamedTempFile::new, Ok)?;
         Ok(Self::Replacing { new, path })
     }
 
@@ -41,11 +37,22 @@ impl Destination {
 
     pub(super) fn finish(self) -> io::Result<()> {
         let Self::Replacing { new, path } = self else { return Ok(()) };
+        new.as_file().set_permissions(fs::metadata(&path)?.permissions())?;
         // A file that is mounted into a container can't be replaced.
         if let Err(failed) = new.persist(&path) {
-            fs::copy(failed.file.path(), path)?;
+            io::copy(&mut failed.file.reopen()?, &mut File::create(path)?)?;
         }
         Ok(())
+    }
+
+    /// Ends an export that lacks lines. If there is an earlier one, it stays, and this returns where the new lines are.
+    pub(super) fn finish_partial(self) -> io::Result<Option<PathBuf>> {
+        let Self::Replacing { new, path } = self else { return Ok(None) };
+        let beside = path.with_added_extension("partial");
+        match new.persist(&beside) {
+            Ok(_) => Ok(Some(beside)),
+            Err(failed) => Ok(Some(failed.file.keep()?.1)),
+        }
     }
 }
 
