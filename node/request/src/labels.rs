@@ -17,7 +17,7 @@ pub const BACKFILL: &str = "quorus.backfill";
 /// The label with the name of the trigger that started a run.
 pub const TRIGGER: &str = "quorus.trigger";
 /// The label with the name of the trigger for which a run fetches events.
-pub const POLL: &str = "quorus.poll";
+pub const POLL: &str = quorus_text::results::POLL_LABEL;
 /// The label with the begin of the alert that started a run.
 pub const ALERT: &str = "quorus.alert_started_at";
 

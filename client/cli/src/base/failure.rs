@@ -98,7 +98,6 @@ impl Failure {
         self
     }
 
-    #[cfg(test)]
     pub(crate) fn code(&self) -> u8 {
         self.code
     }

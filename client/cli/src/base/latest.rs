@@ -49,8 +49,8 @@ pub(crate) async fn find(names: BTreeSet<String>, globals: &Globals) -> Result<I
 
 fn filter(name: &str) -> Result<String, Failure> {
     match name.split_once(':') {
-        // Otherwise a run that was just started would soon be replaced by its children.
-        None if name == LATEST => Ok("parent=\"\"".to_owned()),
+        // Otherwise a run that was just started would soon be replaced by its children, or by a poll.
+        None if name == LATEST => Ok(format!("parent=\"\" {}", quorus_views::report::WITHOUT_POLLS)),
         Some((LATEST, workflow)) if !workflow.is_empty() => Ok(format!("workflow={}", word(workflow))),
         _ => Err(Failure::usage(format!("`{name}` names no run")).hint("write its id, @latest, or @latest:WORKFLOW")),
     }

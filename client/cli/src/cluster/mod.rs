@@ -16,7 +16,7 @@ use clap::{Subcommand, ValueEnum};
 use quorus_sdk::v1::{
     self, FormatStatus, GetClusterStatusResponse, NodeState, NodeStatus, ShardState, Switched, UnverifiedApprovals, WorkerStatus,
 };
-use quorus_text::{lacking_replicas, lacks_replica, work_stop};
+use quorus_text::{is_unreplicated, lacking_replicas, lacks_replica, unreplicated, work_stop};
 
 use self::nodes::{PLACES, known, place, reachable, state};
 use super::{
@@ -274,13 +274,8 @@ fn summary(status: &GetClusterStatusResponse) -> String {
         .map(|state| (count(state), shard_problem(state)));
     let ill: Vec<_> = ill.into_iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}")).collect();
     let healthy = shards.iter().filter(|shard| shard.healthy).count();
-    let lacking = lacking_replicas(status);
-    let fine = if lacking.is_some() { "working" } else { "healthy" };
-    let lack = lacking.map(|lacking| format!("; {lacking}")).unwrap_or_default();
-    let lack = match shards.iter().filter(|shard| shard.shard > 0 && shard.replica_nodes.len() == 1).count() {
-        single if single > 0 && status.nodes.len() == 2 => format!("{lack}; {single} with a single replica, until there are three nodes"),
-        _ => lack,
-    };
+    let lack: String = lacking_replicas(status).into_iter().chain(unreplicated(status)).map(|lack| format!("; {lack}")).collect();
+    let fine = if lack.is_empty() { "healthy" } else { "working" };
     let is_sick = |leader| status.nodes.iter().any(|node| node.node_id == leader && !node.problems.is_empty());
     let at_risk = shards.iter().filter(|shard| shard.healthy && is_sick(shard.leader_node)).count();
     if ill.is_empty() && at_risk > 0 {
@@ -311,6 +306,7 @@ fn group(status: &GetClusterStatusResponse, group: &ShardGroup<'_>) -> [String; 
     let replicas: Vec<_> = shard.replica_nodes.iter().map(u64::to_string).collect();
     let healthy = match shard.state() {
         _ if shard.healthy && lacks_replica(status, shard) => "no, lacks a replica".to_owned(),
+        _ if shard.healthy && is_unreplicated(status, shard) => "no, a single replica".to_owned(),
         _ if shard.healthy => "yes".to_owned(),
         ShardState::Unspecified => "no".to_owned(),
         state => format!("no, {}", shard_problem(state)),
@@ -423,7 +419,8 @@ mod tests {
         assert!(tables(&status).contains("1, of which a node with problems leads 1\n"));
         status.nodes[0].problems.clear();
         status.shards[0].shard = 1;
-        assert!(tables(&status).contains("1, all healthy; 1 with a single replica, until there are three nodes\n"));
+        let text = tables(&status);
+        assert!(text.contains("1, all working; 1 degraded: a single replica, until") && text.contains("no, a single replica"), "{text}");
         status.shards[0].shard = 0;
         let missing = v1::ReplicaMove { to_node: 2, reason: MoveReason::Missing.into(), ..v1::ReplicaMove::default() };
         status.moves.push(missing);

@@ -72,12 +72,13 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Redrive { settle, item, items: false } if !item.is_empty() => redrive_named(globals, settle, item).await,
         Command::Redrive { settle, items: true, .. } => redrive_all(globals, settle).await,
         Command::Redrive { settle: Settle { targets, reason }, .. } => {
-            let verb = Verb::of_runs("redrive", "redriven", "status=needs_attention");
-            bulk::each(globals, targets, verb, |client, run| {
+            let (verb, ids) = (Verb::of_runs("redrive", "redriven", "status=needs_attention"), targets.ids.clone());
+            let redriven = bulk::each(globals, targets, verb, |client, run| {
                 let request = v1::RetryRunRequest { run_id: run.run_id, reason: reason.clone(), ..Default::default() };
                 async move { client.retry_run(request).await.map(Some) }
-            })
-            .await
+            });
+            let Err(failure) = redriven.await else { return Ok(()) };
+            Err(pointing_to_items(globals, &ids, failure).await)
         }
         Command::Discard { settle, item: Some(item) } => discard_item(globals, settle, item).await,
         Command::Discard { settle: Settle { targets, reason }, item: None } => {
@@ -89,6 +90,23 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             .await
         }
     }
+}
+
+/// A run that has succeeded can't be continued. If one of these has failed items, the hint says how to redrive them.
+async fn pointing_to_items(globals: &Globals, ids: &[String], failure: Failure) -> Failure {
+    let Some(client) = client::connect(globals).ok().filter(|_| !ids.is_empty() && failure.code() != quorus_sdk::exit_code::UNAVAILABLE)
+    else {
+        return failure;
+    };
+    let filter = format!("id={} status=succeeded", ids.iter().map(|id| word(id)).collect::<Vec<_>>().join(","));
+    let Some(letter) = pages(&client, Scope::default(), filter, 1).await.ok().and_then(|(mut letters, _)| letters.pop()) else {
+        return failure;
+    };
+    let (run, place) = (quorus_text::shell_word(&letter.run_id), quorus_text::namespace_option(&letter.namespace));
+    let item = named(&letter.step, &letter.item_name);
+    failure.hint(format!(
+        "the workflow tolerates failed items, such as {item}; `quorus deadletters redrive {run} --items{place}` executes them again"
+    ))
 }
 
 /// Redrives the items that were named, and prints the result of each. Stops at the first failure.

@@ -279,8 +279,9 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             changed(globals, &client.annotate_run(request).await?)
         }
         Command::Why { id: run_id, no_data } => {
-            let answer =
+            let mut answer =
                 client.explain_run(v1::ExplainRunRequest { run_id, compare: true, without_data: no_data, ..Default::default() }).await?;
+            add_tolerated(&client, &mut answer, no_data).await?;
             term::print_as(globals, || render::value(&answer), || view::why(&answer))?;
             console::tell(&client, globals, &answer.run.unwrap_or_default()).await;
             Ok(())
@@ -366,4 +367,20 @@ pub(crate) fn payload(flag: &str, argument: Option<&str>) -> Result<Option<v1::P
 fn changed(globals: &Globals, run: &v1::Run) -> Result<(), Failure> {
     let line = || if globals.quiet { String::new() } else { bulk::status_line(run) };
     term::print_as(globals, || render::value(run), line)
+}
+
+/// Adds the failures that a run has gone on after. The explanation of a node has only those that have failed the run.
+async fn add_tolerated(client: &quorus_sdk::Client, answer: &mut v1::ExplainRunResponse, no_data: bool) -> Result<(), Failure> {
+    let Some(run) = answer.run.as_ref().filter(|run| matches!(run.status(), v1::RunStatus::Succeeded | v1::RunStatus::Running)) else {
+        return Ok(());
+    };
+    let mut run = client.try_whole_run(run).await?;
+    if no_data {
+        run.steps.iter_mut().for_each(|step| step.item_name.clear());
+    }
+    for reason in quorus_views::states::tolerated(&run) {
+        answer.run_reasons.push(reason.sentence);
+        answer.run_reason_parts.push(reason.parts);
+    }
+    Ok(())
 }

@@ -52,6 +52,9 @@ pub(crate) struct Select {
     /// Repaired by somebody: with retry, restart, skip, compensate or migrate
     #[arg(long)]
     pub(crate) repaired: bool,
+    /// Leave out the polls of triggers
+    #[arg(long)]
+    pub(crate) no_polls: bool,
     /// Started as a child of this run
     #[arg(long, value_name = "RUN")]
     pub(crate) parent: Option<String>,
@@ -84,6 +87,7 @@ impl Select {
         parts.extend(some("error", &self.error));
         parts.extend(self.late.then(|| "late=true".to_owned()));
         parts.extend(self.repaired.then(|| "repaired=true".to_owned()));
+        parts.extend(self.no_polls.then(|| quorus_views::report::WITHOUT_POLLS.to_owned()));
         parts.extend(self.parent.as_ref().map(|parent| format!("parent={}", word(parent))));
         parts.extend(self.prefix.as_ref().map(|prefix| format!("id={}*", word(prefix))));
         parts.join(" ")

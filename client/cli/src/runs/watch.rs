@@ -213,6 +213,9 @@ pub(crate) fn conclude(globals: &Globals, run: &Run, show: Show) -> Result<(), F
         if run.status() == RunStatus::Succeeded {
             let took = between(run.started_at.as_ref(), run.ended_at.as_ref()).map(|took| format!(" in {}", span(took)));
             term::remark(globals, &format!("run {} succeeded{}", run.run_id, took.unwrap_or_default()));
+            for reason in quorus_views::states::tolerated(run) {
+                term::remark(globals, &format!("  {}", escape::first_line(&reason.sentence)));
+            }
         }
         if let Some(output) = &run.output {
             match serde_json::from_slice::<serde_json::Value>(&output.data) {

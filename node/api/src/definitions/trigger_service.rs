@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_access::{Permission, Where, decide};
 use quorus_node_automation::triggers::poll::{self, Fetched};
 use quorus_node_automation::triggers::secret;
 use quorus_node_automation::triggers::{
@@ -16,6 +17,7 @@ use quorus_node_automation::triggers::{
 };
 use quorus_node_request::definitions::trigger::Source;
 use quorus_node_request::{
+    caller,
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
@@ -300,7 +302,7 @@ impl Api {
             poll: matches!(definition.source, Source::Polls(_)).then(|| {
                 let log::StoredPoll { polls, cursor, polled_at_ms, events, .. } = state.poll.clone().unwrap_or_default();
                 v1::PollState {
-                    cursor,
+                    cursor: if cursor.is_empty() || sees_data(namespace) { cursor } else { r#""[redacted]""#.to_owned() },
                     polls,
                     polled_at: (polls > 0).then(|| to_proto::time(Timestamp(polled_at_ms))),
                     events,
@@ -339,6 +341,9 @@ impl Checked {
         check_extension(context, definition.extension).await?;
         if !matches!(definition.source, Source::Posts) {
             require_format(context, Format::V5, "a trigger can have `after` or `poll`").await?;
+        }
+        if trigger.spec.as_ref().and_then(|spec| spec.after.as_ref()).is_some_and(|after| after.each_end) {
+            require_format(context, Format::V6, "the field `each_end` can be used").await?;
         }
         let metadata = trigger.metadata.get_or_insert_default();
         named(&mut metadata.namespace, &metadata.name)?;
@@ -400,6 +405,11 @@ fn secret_problem(
     };
     let hint = "a cluster-admin can write such a rule, see `quorus secrets apply --help`, or apply the trigger";
     Some(quorus_language::Problem::error("spec.auth", "secret-not-allowed", format!("{why}, {effect}")).with_hint(hint))
+}
+
+/// A cursor is a part of a run's output. Changes of a trigger return it, too, so the permission of the method says nothing.
+fn sees_data(namespace: &str) -> bool {
+    caller::serving(|serving| decide(&serving.caller, Permission::Data, Where::Namespace(namespace)).is_ok()).unwrap_or(true)
 }
 
 fn compiled(state: &StoredTrigger) -> Result<(v1::Trigger, Definition), Status> {

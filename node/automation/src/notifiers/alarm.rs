@@ -75,6 +75,7 @@ pub(super) fn notices_of(name: &str, notifier: &Notifier, alarm: &Alarm) -> Vec<
         time_ms: alarm.time.0,
         subject: Some(alarm.subject.clone()),
         trigger_uid: 0,
+        generation: 0,
     };
     (0..).zip(notifier.receivers()).map(notice).collect()
 }

@@ -100,6 +100,11 @@ impl Event {
         let id = format!("{} {}", text("run_uid"), text("status"));
         Self::found(Some(id), body)
     }
+
+    /// Makes the end of a repaired run another event than its earlier ends. In generation 0, the id stays.
+    pub(super) fn in_generation(self, generation: u32) -> Self {
+        if generation == 0 { self } else { Self::found(self.id.map(|id| format!("{id} {generation}")), self.input) }
+    }
 }
 
 impl Events {

@@ -122,7 +122,7 @@ async fn handle(context: &Arc<ServiceContext>, store: &ShardStore, key: NoticeKe
         }
     };
     let is_followed = context.system.triggers().following(&info.namespace, &info.workflow).iter().any(|one| one.uid == trigger.state.uid);
-    let delivered = match is_followed.then(|| event(context, store, key, &info)) {
+    let delivered = match is_followed.then(|| event(context, store, key, &info).map(|event| event.in_generation(notice.generation))) {
         None => Ok(()),
         Some(Ok(event)) => trigger.deliver(context, &event, "").await,
         Some(Err(error)) => Err(Refusal::from(error)),

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorus_engine::{Event, EventKind, PlannedKind, Run, RunInfo, RunStatus, StepId, StepStatus, Timestamp};
+use quorus_engine::{Event, EventKind, PlannedKind, Run, RunStatus, StepId, StepStatus, Timestamp};
 use quorus_node_base::observe::names;
 use quorus_node_request::{definitions::notifier::event_of, labels, wire::to_proto};
 use quorus_node_state::system::{Follower, ResourceBook, SloBook, SystemStore};
@@ -143,7 +143,8 @@ impl Standing {
 }
 
 /// A notice for each trigger that follows an end among these events. A dry run has none, and neither has a run that repeats one item.
-pub(super) fn for_triggers(system: &SystemStore, info: &RunInfo, events: &[Event]) -> Vec<log::Notice> {
+pub(super) fn for_triggers(system: &SystemStore, run: &Run, events: &[Event]) -> Vec<log::Notice> {
+    let info = run.info();
     let mut ends = events
         .iter()
         .filter_map(|event| if let EventKind::RunEnded { status, .. } = event.kind { Some((status, event.time)) } else { None });
@@ -155,6 +156,7 @@ pub(super) fn for_triggers(system: &SystemStore, info: &RunInfo, events: &[Event
         trigger_uid: follower.uid,
         cause: NoticeCause::Ended.into(),
         time_ms: time.0,
+        generation: if follower.each_end { run.head().generation } else { 0 },
         ..log::Notice::default()
     };
     followers

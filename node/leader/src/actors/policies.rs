@@ -22,4 +22,8 @@ impl Judge for LeaderJudge<'_> {
         }
         verdicts
     }
+
+    fn judge_attempt(&self, step: &PolicySubject<'_>, now: Timestamp) -> Verdicts {
+        self.book.policies().judge_attempt(step, now)
+    }
 }

@@ -384,7 +384,7 @@ impl RunState {
             batch
                 .notices
                 .extend(told.map(|told| told.notices(run, &decision.events, &self.with.context.system.objectives())).unwrap_or_default());
-            batch.notices.extend(super::notices::for_triggers(&self.with.context.system, run.info(), &decision.events));
+            batch.notices.extend(super::notices::for_triggers(&self.with.context.system, run, &decision.events));
             turn.bytes += batch.encode(&decision.events, self.with.context.system.format());
             batch.events.extend(decision.events);
         }

@@ -14,8 +14,8 @@ use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, to_proto};
 use quorus_node_state::{
     formats::Format,
     limits::{
-        BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, LoweredBy, NodeReport,
-        PermitGroup, Reservations,
+        BreakerChanges, BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse,
+        LoweredBy, NodeReport, PermitGroup, Reservations,
     },
     system::{FlowCommand, PlacementInfo, SYSTEM_GROUP, SystemCommand, SystemStore},
 };
@@ -43,6 +43,9 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 const SHOW_UP: Duration = Duration::from_millis(500);
 /// How often the coordinator's node looks whether the shards without reports are down.
 const DOWN_EVERY: Duration = Duration::from_secs(1);
+/// A new coordinator closes the breakers that have been half open for this long. A limit can have a key for each run, which no
+/// further attempt probes.
+const HALF_OPEN_KEPT: Millis = Millis(24 * 60 * 60 * 1_000);
 
 /// Reports this node's permits to the limit coordinator, and runs the coordinator while this node
 /// leads group 0. Cheap to clone.
@@ -294,17 +297,20 @@ impl PermitPort {
         let wall = inner.clock.now().minus(Millis::of(times.clock_offset_max));
         let now = Millis::of(inner.born.elapsed());
         let own_time = |time: Timestamp| Millis(now.0.saturating_add(u64::try_from(time.0.saturating_sub(wall.0)).unwrap_or(0)));
-        let stored = inner.system.rate_buckets().map_err(|error| errors::internal(&error))?;
+        let [stored, breakers] = inner.system.buckets_and_breakers().map_err(|error| errors::internal(&error))?;
         let reserved = tenure.reserves.then(|| stored.into_iter().map(|(limit, full_at)| (limit, own_time(full_at))).collect());
         let times = CoordinatorTimes {
             settle: Millis::of(times.election_max * 2 + ANSWERS_WITHIN),
             quiet: Millis::of(times.lease.mul_f64(1.1) + times.election_max * 2 + ANSWERS_WITHIN),
         };
-        *coordinator = Some((tenure, LimitCoordinator::new(times, now, shards, reserved)));
+        let mut new = LimitCoordinator::new(times, now, shards, reserved);
+        let kept = |(limit, until): (LimitRef, Timestamp)| (limit, (wall < until.plus(HALF_OPEN_KEPT)).then(|| own_time(until)));
+        new.take_over_breakers(breakers.into_iter().map(kept).collect());
+        *coordinator = Some((tenure, new));
         Ok(())
     }
 
-    /// Calls `act` with the coordinator, and sends the reservations that it needs afterwards to group 0. Fails unless
+    /// Calls `act` with the coordinator, and sends its new reservations and changed breakers to group 0. Fails unless
     /// this node runs the current coordinator.
     fn with_coordinator<T>(&self, act: impl FnOnce(Millis, &mut LimitCoordinator) -> T) -> Result<T, Status> {
         let (group, tenure) = self.tenure()?;
@@ -313,7 +319,12 @@ impl PermitPort {
         let now = Millis::of(self.inner.born.elapsed());
         let result = act(now, coordinator);
         if let Some(reservations) = coordinator.begin_reserving(now) {
-            quorus_tasks::short("reservation", self.clone().reserve(group, tenure, reservations));
+            quorus_tasks::short("reservation", self.clone().reserve(group.clone(), tenure, reservations));
+        }
+        match coordinator.begin_storing(now) {
+            Some(_) if self.inner.system.format() < Format::V6 => coordinator.end_storing(BreakerChanges::new()),
+            Some(changes) => drop(quorus_tasks::short("breakers", self.clone().store_breakers(group, tenure, changes))),
+            None => {}
         }
         Ok(result)
     }
@@ -327,6 +338,19 @@ impl PermitPort {
         let is_stored = group.propose(tenure.term, command.encode(wall, inner.system.format())).await.is_ok();
         if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == tenure) {
             coordinator.end_reserving(if is_stored { reservations } else { Reservations::new() });
+        }
+    }
+
+    /// Stores changes of breakers in group 0, and tells the coordinator the result.
+    async fn store_breakers(self, group: Group, tenure: Tenure, changes: BreakerChanges) {
+        let inner = &*self.inner;
+        let (now, wall) = (Millis::of(inner.born.elapsed()), inner.clock.now());
+        let wall_time = |time: Millis| wall.plus(Millis(time.0.saturating_sub(now.0)));
+        let breakers = changes.iter().map(|(limit, open_until)| (limit.clone(), open_until.map(wall_time))).collect();
+        let command = SystemCommand::Flow(FlowCommand::StoreBreakers { breakers });
+        let is_stored = group.propose(tenure.term, command.encode(wall, inner.system.format())).await.is_ok();
+        if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == tenure) {
+            coordinator.end_storing(if is_stored { BreakerChanges::new() } else { changes });
         }
     }
 

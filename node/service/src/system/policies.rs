@@ -36,6 +36,9 @@ pub async fn check(context: &ServiceContext, message: &v1::Policy) -> Result<(),
     if policy.definition().denies_compensations {
         require_format(context, Format::V5, "the field `deny_compensations` can be used").await?;
     }
+    if policy.definition().each_attempt {
+        require_format(context, Format::V6, "the field `each_attempt` can be used").await?;
+    }
     if policy.reads_selectors() {
         require_format(context, Format::V6, "policies can read `selectors`").await?;
     }

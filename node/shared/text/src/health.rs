@@ -64,6 +64,17 @@ pub fn lacks_replica(status: &GetClusterStatusResponse, shard: &ShardStatus) -> 
     is_missing || !shard.unfit_nodes.is_empty() || !shard.replica_nodes.iter().all(is_up)
 }
 
+/// True if a shard of runs has a single replica, although its cluster has a second node. People expect that node to have a copy.
+pub fn is_unreplicated(status: &GetClusterStatusResponse, shard: &ShardStatus) -> bool {
+    status.nodes.len() == 2 && shard.shard > 0 && shard.replica_nodes.len() == 1
+}
+
+/// Such as `64 degraded: a single replica, until there are three nodes`. `None` if no shard is.
+pub fn unreplicated(status: &GetClusterStatusResponse) -> Option<String> {
+    let count = status.shards.iter().filter(|shard| is_unreplicated(status, shard)).count();
+    (count > 0).then(|| format!("{count} degraded: a single replica, until there are three nodes"))
+}
+
 /// Such as `65 lack a replica`. `None` if no shard does.
 pub fn lacking_replicas(status: &GetClusterStatusResponse) -> Option<String> {
     match status.shards.iter().filter(|shard| lacks_replica(status, shard)).count() {

@@ -43,7 +43,7 @@ pub use counts::EventCounter;
 pub use dry_run::{Would, would};
 pub use event::{call, event, violation};
 pub use groups::{ShardGroup, groups_summary, shard_groups, shard_names, shard_numbers};
-pub use health::{WorkStop, lacking_replicas, lacks_replica, work_stop};
+pub use health::{WorkStop, is_unreplicated, lacking_replicas, lacks_replica, unreplicated, work_stop};
 pub use moves::{move_progress, move_reason, moved_shards};
 pub use places::{loss_effect, place_name, place_names, region_lag, region_warning, survival};
 pub use policy::{override_scope, policy_mode, policy_point};

@@ -51,6 +51,11 @@ pub fn is_redrive(run: &Run) -> bool {
     run.parent.is_some() && run.run_id.strip_prefix("redrive-") == Some(run.run_uid.as_str())
 }
 
+/// The label with the name of the trigger for which a run fetches events.
+pub const POLL_LABEL: &str = "quorus.poll";
+/// The condition of a filter that leaves out polls. A poll shows in the runs that its events start, and its trigger says if it fails.
+pub const WITHOUT_POLLS: &str = "!label.quorus.poll";
+
 /// True unless it is a dry run or a redrive, which execute only a part of their workflow.
 pub fn is_whole_run(run: &Run) -> bool {
     !run.dry_run && !is_redrive(run)

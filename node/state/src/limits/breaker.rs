@@ -31,6 +31,11 @@ pub struct Breaker {
 }
 
 impl Breaker {
+    /// A breaker that an earlier coordinator has opened.
+    pub(super) fn open_until(time: Millis) -> Self {
+        Self { state: BreakerState::Open(time), parts: VecDeque::new() }
+    }
+
     /// The state at the time `now`.
     pub fn state(&mut self, now: Millis) -> BreakerState {
         if let BreakerState::Open(until) = self.state

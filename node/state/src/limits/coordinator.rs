@@ -12,6 +12,7 @@
 //!   that it held before it lost a shard, whose attempts go on without a leader.
 //! - Group 0 stores how much of a budget is used: see [`super::Meter`].
 //! - Tokens of rates are reserved in group 0 before they are granted: see [`super::rates`].
+//! - Group 0 stores that a breaker has opened or closed, a moment after that. The counts of a closed one are not stored.
 //!
 //! This code does no I/O. Its callers pass the time, in milliseconds of a monotonic clock.
 
@@ -32,6 +33,11 @@ const GRANTED_AT_ONCE: u32 = 256;
 const FRESH: Millis = Millis(2_000);
 /// The adapted concurrency of a key is forgotten when the key has had no attempt for this long.
 const ADAPTED_KEPT: Millis = Millis(60_000);
+/// Maximum number of breakers in one command.
+const STORED_AT_ONCE: usize = 1_000;
+
+/// Until when breakers are open, by the coordinator's clock. `None` for one that has closed.
+pub type BreakerChanges = Vec<(LimitRef, Option<Millis>)>;
 
 /// How long a new coordinator waits before it grants permits.
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +118,10 @@ pub struct LimitCoordinator {
     in_use: BTreeMap<LimitRef, u32>,
     rates: Rates,
     breakers: BTreeMap<LimitRef, Breaker>,
+    /// The breakers that have opened or closed since group 0 stored them.
+    unstored: BTreeSet<LimitRef>,
+    /// True while changes of breakers are on their way to group 0.
+    is_storing: bool,
     adapted: BTreeMap<LimitRef, Adaptive>,
     attempts: AttemptBudgets,
     /// When idle buckets and breakers were last forgotten.
@@ -133,6 +143,8 @@ impl LimitCoordinator {
             in_use: BTreeMap::new(),
             rates: Rates::new(began, reserved),
             breakers: BTreeMap::new(),
+            unstored: BTreeSet::new(),
+            is_storing: false,
             adapted: BTreeMap::new(),
             attempts: AttemptBudgets::default(),
             swept_at: began,
@@ -209,6 +221,40 @@ impl LimitCoordinator {
         self.rates.end_reserving(stored);
     }
 
+    /// Goes on with the breakers that group 0 has stored. Those without a time are closed, and are deleted there.
+    pub fn take_over_breakers(&mut self, stored: BreakerChanges) {
+        for (limit, open_until) in stored {
+            match open_until {
+                Some(time) => drop(self.breakers.insert(limit, Breaker::open_until(time))),
+                None => drop(self.unstored.insert(limit)),
+            }
+        }
+    }
+
+    /// The changes of breakers that group 0 must store now. `None` if there are none, or if earlier ones are on their way. The
+    /// caller must call [`Self::end_storing`] afterwards.
+    pub fn begin_storing(&mut self, now: Millis) -> Option<BreakerChanges> {
+        if self.is_storing || self.unstored.is_empty() {
+            return None;
+        }
+        self.is_storing = true;
+        let change = |limit: LimitRef| {
+            let open_until = match self.breakers.get_mut(&limit).map(|breaker| breaker.state(now)).unwrap_or_default() {
+                BreakerState::Closed => None,
+                BreakerState::Open(time) => Some(time),
+                BreakerState::HalfOpen(_) => Some(now),
+            };
+            (limit, open_until)
+        };
+        Some(std::iter::from_fn(|| self.unstored.pop_first()).take(STORED_AT_ONCE).map(change).collect())
+    }
+
+    /// `failed` has the changes that group 0 may not have stored. They are sent again.
+    pub fn end_storing(&mut self, failed: BreakerChanges) {
+        self.is_storing = false;
+        self.unstored.extend(failed.into_iter().map(|(limit, _)| limit));
+    }
+
     /// True if all permits in use are known.
     fn knows_all(&mut self, now: Millis) -> bool {
         self.complete = self.complete || (now.0 >= self.began.0 + self.times.settle.0 && self.unaccounted(now, self.began).is_empty());
@@ -264,8 +310,11 @@ impl LimitCoordinator {
     /// were not closed.
     pub fn reset(&mut self, now: Millis, limit: &str, key: &str) -> u32 {
         let mut reset = 0;
-        for (_, breaker) in self.breakers.iter_mut().filter(|(of, _)| of.limit == limit && (key.is_empty() || of.key == key)) {
-            reset += u32::from(breaker.state(now) != BreakerState::Closed);
+        for (of, breaker) in self.breakers.iter_mut().filter(|(of, _)| of.limit == limit && (key.is_empty() || of.key == key)) {
+            if breaker.state(now) != BreakerState::Closed {
+                reset += 1;
+                self.unstored.insert(of.clone());
+            }
             breaker.reset();
         }
         reset
@@ -356,8 +405,13 @@ impl LimitCoordinator {
             if outcomes == 0 {
                 continue;
             }
-            if let Some(breaker) = &spec.breaker {
-                self.breakers.entry(limit.clone()).or_default().ended(breaker, now, ended.succeeded, ended.failed);
+            if let Some(spec) = &spec.breaker {
+                let breaker = self.breakers.entry(limit.clone()).or_default();
+                let before = breaker.state(now);
+                breaker.ended(spec, now, ended.succeeded, ended.failed);
+                if std::mem::discriminant(&breaker.state(now)) != std::mem::discriminant(&before) {
+                    self.unstored.insert(limit.clone());
+                }
             }
             if let Some(bounds) = spec.adapts_within() {
                 let in_use = self.in_use.get(limit).copied().unwrap_or(0).saturating_add(outcomes);

@@ -28,7 +28,7 @@ mod spec;
 
 pub use adaptive::{Lowered, LoweredBy};
 pub use breaker::{Breaker, BreakerState};
-pub use coordinator::{CoordinatorTimes, Grant, LimitCoordinator, LimitUse, NodeReport};
+pub use coordinator::{BreakerChanges, CoordinatorTimes, Grant, LimitCoordinator, LimitUse, NodeReport};
 pub use meter::{Meter, MeterOwner};
 pub use permit::{EndedPermits, LimitRef, LimitRefs, PermitGroup};
 pub use rates::Reservations;

@@ -117,6 +117,8 @@ pub enum Family {
     ParkedRun = b'f',
     /// Group 0: when the buckets of rates are full again. Since format 4.
     RateBucket = b't',
+    /// Breakers that are not closed.
+    Breaker = b'9',
     /// Group 0: the backup from which the cluster was restored, and the steps that are in doubt.
     Restored = b'r',
     /// The members of sets. Since format 5.

@@ -526,12 +526,12 @@ impl SystemStore {
         flow::used_of_limit(&*self.disk.view(), until, limit, unit)
     }
 
-    /// The stored buckets of rates, and when each is full again.
+    /// The stored buckets of rates with the times at which they are full, and the breakers with the ends of their open times.
     ///
     /// # Errors
     /// If the disk fails, or has data that this version can't read.
-    pub fn rate_buckets(&self) -> Result<Vec<(LimitRef, Timestamp)>, StoreError> {
-        flow::rate_buckets(&*self.disk.view())
+    pub fn buckets_and_breakers(&self) -> Result<[Vec<(LimitRef, Timestamp)>; 2], StoreError> {
+        Ok([flow::rate_buckets(&*self.disk.view())?, flow::open_breakers(&*self.disk.view())?])
     }
 
     /// Publishes the changes of flow control that one apply call made.

@@ -47,6 +47,8 @@ pub struct Follower {
     pub uid: u64,
     /// The ends that count.
     pub statuses: Vec<v1::RunStatus>,
+    /// True if a run has another event when it ends with the same status again.
+    pub each_end: bool,
 }
 
 impl TriggerBook {
@@ -64,7 +66,8 @@ impl TriggerBook {
             // A trigger that can't be read has no events.
             let spec = v1::Trigger::decode(state.definition).ok().and_then(|trigger| trigger.spec).unwrap_or_default();
             if let Some(after) = &spec.after {
-                let follower = Follower { name: name.clone(), uid: state.uid, statuses: followed_statuses(after) };
+                let follower =
+                    Follower { name: name.clone(), uid: state.uid, statuses: followed_statuses(after), each_end: after.each_end };
                 for workflow in after.workflows.iter().collect::<BTreeSet<_>>() {
                     book.followers.entry(namespace.clone()).or_default().entry(workflow.clone()).or_default().push(follower.clone());
                 }

@@ -7,6 +7,7 @@ mod rules;
 mod search;
 mod sharing;
 mod templates;
+mod tolerated;
 mod triggers;
 
 use std::{

@@ -164,3 +164,40 @@ async fn the_end_of_a_run_hands_on_no_write_only_input() {
     user.ok("runs wait next");
     assert_eq!(serde_json::from_str::<Value>(&user.ok("runs output next")).unwrap(), serde_json::json!({"day": 7}));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_each_end_a_second_failure_is_a_second_event() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let trigger = doc("Trigger", "t", "after: {workflows: [backup], status: [failed], each_end: true}, start: {workflow: alert}");
+    user.apply(&[workflow("backup", "{id: a, fail: {type: Down, message: down}}"), workflow("alert", "{id: a, set: 1}"), trigger].concat());
+    user.fails("start backup --id r --wait");
+    until_runs(&user, "alert", 1).await;
+    user.ok("runs retry r");
+    assert_eq!(until_runs(&user, "alert", 2).await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn polls_hide_no_other_run_and_a_viewer_sees_no_cursor() {
+    let (cluster, _) = Cluster::start_secure(1).await;
+    let user = User::admin(&cluster);
+    user.apply(&workflow("job", "{id: a, fail: {type: Down, message: down}}"));
+    user.fails("start job --id real --wait");
+    let trigger = doc("Trigger", "t", "poll: {workflow: fetch, every: 1h}, event_id: '${event.body}', start: {workflow: job}");
+    user.apply(
+        &[doc("Workflow", "fetch", "steps: [{id: a, set: 1}], output: {events: [], cursor: \"${'page-' + '77'}\"}"), trigger].concat(),
+    );
+    user.until("triggers describe t", "page-77").await;
+
+    assert_eq!(user.json("runs get @latest")["run_id"], "real");
+    has(&user.ok("runs list"), &["quorus.poll.t"]);
+    assert!(!user.ok("runs list --no-polls").contains("quorus.poll.t"));
+    let report = user.ok("report");
+    assert!(report.contains("polls of triggers count") && !report.contains("50%"), "{report}");
+
+    let viewer = user.member("viewer", "default");
+    for line in ["triggers describe t", "triggers list -o json"] {
+        let said = viewer.ok(line);
+        assert!(said.contains("[redacted]") && !said.contains("page-77"), "{said}");
+    }
+}

@@ -228,8 +228,8 @@ async fn a_limit_holds_over_all_nodes_also_when_its_keeper_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_breaker_delays_attempts_and_uses_none_up() {
-    let cluster = Cluster::start(1).await;
+async fn an_open_breaker_delays_attempts_uses_none_up_and_survives_a_restart() {
+    let mut cluster = Cluster::start(1).await;
     let client = cluster.client();
     let limit = v1::Limit {
         metadata: Some(v1::Metadata { name: "fragile".into(), ..Default::default() }),
@@ -265,11 +265,16 @@ async fn an_open_breaker_delays_attempts_and_uses_none_up() {
     let status = || async {
         client.list_limits(v1::ListLimitsRequest { name: "fragile".into(), usage: false }).await.ok()?.limits.pop()?.uses.pop()
     };
-    eventually("the breaker is open and a task waits", || async {
+    let is_open = || async {
         let used = status().await?;
         (used.breaker() == v1::BreakerState::Open && used.waiting == 1).then_some(())
-    })
-    .await;
+    };
+    eventually("the breaker is open and a task waits", is_open).await;
+    // Group 0 has the breaker once a later change has returned.
+    apply(&client, &chain("later", 1)).await;
+    cluster.kill(1);
+    cluster.restart(1);
+    eventually("the breaker is still open", is_open).await;
     assert_eq!(record.attempts().len(), 2);
     let reset = client.reset_breaker(v1::ResetBreakerRequest { name: "fragile".into(), ..Default::default() }).await.unwrap();
     assert_eq!(reset.reset, 1);

@@ -4,7 +4,7 @@
 //! - A run is rejected or replaced only with that `on_conflict`, and only if `limit` other runs had claims to its key.
 //! - Workers execute at most `concurrency` attempts of a limit at a time.
 //! - In any time, no more attempts are granted than the `burst` of a rate and the tokens of that time.
-//! - No attempt is granted while its breaker is open. Breakers count in memory, so a lost leader excuses one.
+//! - No attempt is granted while its breaker is open. It is stored a moment after it opens, so a lost leader excuses one.
 //!
 //! Sources: shapes, histories, ledger, the record of limits.
 

@@ -116,6 +116,9 @@ impl<'d> Decider<'_, 'd, '_> {
                 self.hold_for_budget(spent);
                 continue;
             }
+            if self.denies_attempt(&instance) {
+                continue;
+            }
             let route = self.draft.current(&instance).and_then(|state| state.route.as_deref());
             if let Some(worker) = self.context.credits.take(&queue, route, instance.step, task, self.draft.run.info()) {
                 self.lease(&instance, task, worker, GenerationStart::default());

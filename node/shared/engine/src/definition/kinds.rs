@@ -220,6 +220,8 @@ pub struct GroupDefinition {
 /// by their ids in the template, and read the group's `with` as `input`. They read nothing else of the workflow.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UsedTemplate {
+    /// The name of the template.
+    pub name: String,
     /// JSON Schema of the parameters.
     pub input_schema: Option<Value>,
     /// Applies that schema to the evaluated `with`.

@@ -372,6 +372,8 @@ pub struct PlannedGroup {
 /// The parameters of a template. They are not recorded: they follow from what had ended when the group started.
 #[derive(Debug)]
 pub struct PlannedParameters {
+    /// The name of the template.
+    pub template: String,
     pub(crate) with: Template,
     pub(crate) check: Option<crate::ParameterCheck>,
 }

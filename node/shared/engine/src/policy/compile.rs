@@ -26,6 +26,8 @@ pub struct PolicyDefinition {
     pub mode: PolicyMode,
     /// True if the policy denies compensations like other steps.
     pub denies_compensations: bool,
+    /// True if the policy also judges each attempt of a step.
+    pub each_attempt: bool,
     /// Violations that are accepted for some time.
     pub except: Vec<PolicyException>,
 }

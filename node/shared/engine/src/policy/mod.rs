@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 pub use compile::{Policy, PolicyDefinition, PolicyException};
 pub use hosts::{HOST_OF_SECRET, called_hosts, foreseen_hosts, host_of, secret_with_host};
-pub use variables::{AppliedWorkflow, PolicySubject};
+pub use variables::{AppliedWorkflow, PolicySubject, after_approval};
 pub use violation::{Denial, PolicyVerdict, PolicyViolation};
 
 use self::variables::{Reads, SubjectVariables};
@@ -122,6 +122,11 @@ impl Verdicts {
 pub trait Judge {
     /// What the policies say about a subject at this time.
     fn judge(&self, subject: &PolicySubject<'_>, now: Timestamp) -> Verdicts;
+
+    /// What the policies with `each_attempt` say about a step whose attempt is about to begin.
+    fn judge_attempt(&self, _step: &PolicySubject<'_>, _now: Timestamp) -> Verdicts {
+        Verdicts::default()
+    }
 }
 
 /// There are no policies, so everything is allowed.
@@ -164,13 +169,17 @@ impl Policies {
 
     /// What the policies say about a subject at this time.
     pub fn judge(&self, subject: &PolicySubject<'_>, now: Timestamp) -> Verdicts {
+        self.judge_with(subject, now, |_| true)
+    }
+
+    fn judge_with(&self, subject: &PolicySubject<'_>, now: Timestamp, takes_part: fn(&PolicyDefinition) -> bool) -> Verdicts {
         let mut verdicts = Verdicts::default();
         let at = subject.point();
         let Some(reads) = &self.reads[at as usize] else { return verdicts };
         let variables = SubjectVariables::new(subject, reads, now);
         for (position, PolicyInForce { policy, revision, overrides }) in self.all.iter().enumerate() {
             let definition = policy.definition();
-            if definition.at != at {
+            if definition.at != at || !takes_part(definition) {
                 continue;
             }
             let message = match policy.is_met(&variables, &mut verdicts.rounds) {
@@ -212,5 +221,11 @@ impl Policies {
 impl Judge for Policies {
     fn judge(&self, subject: &PolicySubject<'_>, now: Timestamp) -> Verdicts {
         Policies::judge(self, subject, now)
+    }
+
+    fn judge_attempt(&self, step: &PolicySubject<'_>, now: Timestamp) -> Verdicts {
+        let takes_part = |policy: &PolicyDefinition| policy.each_attempt && policy.mode == PolicyMode::Enforce;
+        let is_needed = self.all.iter().any(|one| takes_part(one.policy.definition()));
+        if is_needed { self.judge_with(step, now, takes_part) } else { Verdicts::default() }
     }
 }

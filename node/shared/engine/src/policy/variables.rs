@@ -344,7 +344,7 @@ fn without_inner_steps(spec: &Value, step: &PlannedStep) -> Value {
 }
 
 /// For each step of a plan: true if it can't begin before people have approved.
-fn after_approval(plan: &Plan) -> Vec<bool> {
+pub fn after_approval(plan: &Plan) -> Vec<bool> {
     // In this order, a step comes after its container, after its dependencies, and after the step that it belongs to.
     let mut order: Vec<&PlannedStep> = plan.steps.iter().collect();
     order.sort_by_key(|step| (step.parent, matches!(step.role, Role::Compensation { .. } | Role::Guard { .. }), step.level));

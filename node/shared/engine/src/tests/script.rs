@@ -301,7 +301,14 @@ impl Script {
             let mode =
                 [PolicyMode::DryRun, PolicyMode::Warn, PolicyMode::Enforce].into_iter().find(|mode| mode.name() == args.at(1)).unwrap();
             let (name, require) = (format!("p{}", self.policies.len() + 1), plain(args.at(2)));
-            let policy = Policy::new(PolicyDefinition { name, at, mode, require, ..PolicyDefinition::default() });
+            let policy = Policy::new(PolicyDefinition {
+                name,
+                at,
+                mode,
+                require,
+                each_attempt: args.flag("each_attempt"),
+                ..PolicyDefinition::default()
+            });
             assert_eq!(policy.problems(), []);
             self.policies.push(policy.into());
         }

@@ -58,6 +58,7 @@ pub fn stored_policy(message: &v1::Policy) -> Policy {
         message: spec.message,
         mode,
         denies_compensations: spec.deny_compensations,
+        each_attempt: spec.each_attempt,
         except,
     })
 }
@@ -102,6 +103,7 @@ fn field_problems(policy: &v1::Policy) -> Vec<Problem> {
         "needs `at: step`",
         "a policy at `apply` judges compensations like all steps",
     );
+    must(!spec.each_attempt || spec.at() == v1::PolicyPoint::Step, "spec.each_attempt", "needs `at: step`", "only steps have attempts");
     must(!spec.require.trim().is_empty(), "spec.require", "is required", "write the condition that must be true");
     let too_long = format!("has more than {POLICY_TEXT_BYTES_MAX} bytes");
     for (path, text) in [("metadata.owner", &metadata.owner), ("metadata.runbook", &metadata.runbook), ("spec.message", &spec.message)] {

@@ -130,7 +130,7 @@ impl<'t> Expander<'t> {
         if !self.has_room(path) {
             return group;
         }
-        let used = self.give_parameters(path, (name, template), &mut step.with, &mut group);
+        let used = UsedTemplate { name: name.to_owned(), ..self.give_parameters(path, (name, template), &mut step.with, &mut group) };
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: step.id.clone(), used });
 
         let inner = format!("{path}.group.steps");

@@ -48,7 +48,7 @@ pub(super) fn compile(name: &str, template: &TemplateSpec, (age, sharing): (Age,
             validator.violations(&given).iter().map(|found| format!("with{}: {}", found.path, found.message)).collect();
         if violations.is_empty() { Ok(given) } else { Err(violations.join("; ")) }
     };
-    Compiled { used: UsedTemplate { input_schema, check: Some(ParameterCheck(Arc::new(check))) }, validator: shared }
+    Compiled { used: UsedTemplate { name: String::new(), input_schema, check: Some(ParameterCheck(Arc::new(check))) }, validator: shared }
 }
 
 /// Checks what can be known of `with` before a run, and returns the parameters that are known. Fills in defaults, and takes out the

@@ -86,6 +86,7 @@ pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded,
     }
     if library.warns_of_repeats && plan.is_some() && read.is_ok() {
         problems.extend(super::repeats::warnings(&workflow));
+        problems.extend(plan.iter().flat_map(super::unapproved::warnings));
     }
     let mut places = problems.iter().take(PLACED_MAX).map(|traced| in_template(&read, (&workflow, library), traced));
     let placed: Vec<_> = problems.iter().map(|traced| (&traced.problem, places.next().flatten())).collect();

@@ -15,3 +15,4 @@ pub(crate) mod load;
 pub(crate) mod planned;
 pub(crate) mod repeats;
 pub(crate) mod size;
+pub(crate) mod unapproved;

@@ -29,6 +29,8 @@ pub fn planned_step(plan: &Plan, step: &PlannedStep) -> v1::PlannedStep {
         limits: step.limits.clone(),
         compensation: step.compensation.map(id).unwrap_or_default(),
         secrets: task.map(|task| task.secrets.names(None)).unwrap_or_default(),
+        race: step.is_race(),
+        template: step.parameters().map(|used| used.template.clone()).unwrap_or_default(),
     }
 }
 

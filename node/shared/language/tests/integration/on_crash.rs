@@ -58,3 +58,21 @@ fn steps_that_only_seem_to_run_once_get_a_warning() {
     let inherited = load("defaults: {retry: {max_attempts: 1}}, steps: [{id: a, task: {type: t}}, {id: b, task: {type: t}}]");
     assert_eq!(inherited.warnings.len(), 1, "a default is reported once");
 }
+
+#[test]
+fn validate_warns_of_steps_that_a_dry_run_executes_without_their_approval() {
+    for (fields, count) in [
+        ("needs: [ok], read_only: true, task: {type: t}", 1),
+        ("needs: [ok], group: {steps: [{id: b, read_only: true, task: {type: t}}]}", 1),
+        ("needs: [ok], use: own", 1),
+        ("needs: [ok], use: own, if: '!run.dry_run'", 0),
+        ("needs: [ok], read_only: true, task: {type: t}, if: '!run.dry_run'", 0),
+        ("needs: [ok], task: {type: t}", 0),
+        ("read_only: true, task: {type: t}", 0),
+    ] {
+        let own = "templates: {own: {steps: [{id: b, read_only: true, task: {type: t}}, {id: c, read_only: true, task: {type: t}}]}}";
+        let warnings =
+            load(&format!("{own}, steps: [{{id: ok, approval: {{approvers: [ops]}}, timeout: 1d}}, {{id: a, {fields}}}]")).warnings;
+        assert_eq!(warnings.iter().filter(|warning| warning.code == "unapproved-dry-run").count(), count, "{fields}");
+    }
+}

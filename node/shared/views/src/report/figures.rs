@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorus_proto::v1::{Run, RunCounts, RunStatus};
 
 use super::{
-    Results, is_redrive,
+    POLL_LABEL, Results, is_redrive,
     period::{Period, millis},
 };
 
@@ -29,7 +29,7 @@ impl By {
     }
 }
 
-/// The sums over some runs. A redrive adds what it has used and done, but is no run.
+/// The sums over some runs. A redrive adds what it has used and done, but is no run. Neither is a poll, except for its own workflow.
 #[derive(Debug, Default)]
 pub struct Figures {
     pub runs: u64,
@@ -44,7 +44,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    fn add(&mut self, run: &Run, manual_minutes: Option<f64>) {
+    fn add(&mut self, run: &Run, is_run: bool, manual_minutes: Option<f64>) {
         let (counts, succeeded) = (run.counts.unwrap_or_default(), run.status() == RunStatus::Succeeded);
         for (unit, amount) in &run.usage {
             *self.usage.entry(unit.clone()).or_default() += amount;
@@ -56,7 +56,7 @@ impl Figures {
         self.counts.preemptions += counts.preemptions;
         self.counts.repairs += counts.repairs;
         self.counts.denied_steps += counts.denied_steps;
-        if is_redrive(run) {
+        if !is_run {
             return;
         }
         self.runs += 1;
@@ -101,12 +101,14 @@ pub struct Report {
     pub without_counts: usize,
     /// The workflows of the runs whose label [`MANUAL_MINUTES`] is no number.
     pub bad_minutes: BTreeSet<String>,
+    /// The polls of triggers in this period.
+    pub polls: usize,
 }
 
 impl Report {
     pub fn new(by: By, current: Period) -> Self {
         let (groups, total, bad_minutes) = Default::default();
-        Self { by, current, previous: current.previous(), groups, total, without_counts: 0, bad_minutes }
+        Self { by, current, previous: current.previous(), groups, total, without_counts: 0, bad_minutes, polls: 0 }
     }
 
     /// Both periods together.
@@ -131,9 +133,11 @@ impl Report {
             By::Label(name) => run.labels.get(name).cloned(),
         };
         let is_current = self.current.contains(started);
-        for compared in [self.groups.entry(name).or_default(), &mut self.total] {
+        let is_poll = run.labels.contains_key(POLL_LABEL);
+        self.polls += usize::from(is_poll && is_current);
+        for (compared, counts_polls) in [(self.groups.entry(name).or_default(), self.by == By::Workflow), (&mut self.total, false)] {
             let figures = if is_current { &mut compared.current } else { &mut compared.previous };
-            figures.add(run, minutes);
+            figures.add(run, !is_redrive(run) && (counts_polls || !is_poll), minutes);
         }
     }
 }

@@ -33,6 +33,9 @@ pub fn figure_notes(report: &Report) -> Vec<String> {
         let runs = plural(report.without_counts, "run");
         notes.push(format!("items, preemptions, repairs and denied steps of {runs} are not counted: a node has an older version"));
     }
+    if report.polls > 0 {
+        notes.push(format!("polls of triggers count as runs only in the rows of their workflows; this period has {}", report.polls));
+    }
     if !report.bad_minutes.is_empty() {
         let workflows = named(report.bad_minutes.iter().map(String::as_str).collect());
         notes.push(format!("the label {MANUAL_MINUTES} is no number from 0 in runs of {workflows}, so they count as saving no time"));

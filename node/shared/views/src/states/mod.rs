@@ -6,10 +6,12 @@
 //! - `outline.rs`: which steps a container holds.
 //! - `rollback.rs`: how far each step is undone.
 //! - `repairs.rs`: what became of failed items.
+//! - `tolerated.rs`: the failures that a run has gone on after.
 
 mod outline;
 mod repairs;
 mod rollback;
+mod tolerated;
 
 use quorus_engine::{KindName, RoleName};
 use quorus_proto::v1::{Run, RunStatus, StepState, StepStatus};
@@ -19,10 +21,14 @@ pub use self::{
     outline::{Outline, is_loop, workflow_of_run},
     repairs::{Items, Settled, mark_repairs},
     rollback::{Rollback, States, compensation_inside, lists_remaining, needs_plan, rollbacks, scope_compensation},
+    tolerated::{tolerant_loops, tolerated, tolerated_steps},
 };
 
 /// The state of a run or a step that waits for the decision of people.
 pub const WAITS_FOR_APPROVAL: &str = "waits for approval";
+
+/// The state of a durable function that waits for other code.
+pub const BLOCKED: &str = "blocked";
 
 /// The words for a status: `needs attention`.
 pub fn run_status(status: RunStatus) -> String {
@@ -54,6 +60,7 @@ pub fn of_step(state: &StepState, rollback: Rollback) -> String {
         (StepStatus::Failed, Some(settled), _) => format!("failed, {}", settled.word()),
         (StepStatus::Failed, _, Some(words)) => format!("failed, {words}"),
         (_, _, Some(words)) => words.to_owned(),
+        (StepStatus::BackingOff, ..) if is_blocked(state) => BLOCKED.to_owned(),
         (StepStatus::Cancelled, ..) if !has_begun(state) => "not executed".to_owned(),
         // A guard never succeeds. It is stopped when the steps of its group have ended.
         (StepStatus::Cancelled, ..) if state.role == RoleName::Guard => "stopped".to_owned(),
@@ -69,6 +76,11 @@ pub fn has_begun(state: &StepState) -> bool {
         StepStatus::Cancelled => state.ready_at.is_some(),
         _ => true,
     }
+}
+
+/// True if the step is a durable function that waits for other code.
+pub fn is_blocked(step: &StepState) -> bool {
+    step.ended_at.is_none() && step.journal.as_ref().is_some_and(|journal| journal.blocked > 0)
 }
 
 /// True if a step waits for the decision of people.

@@ -426,3 +426,24 @@ fn keys_are_forgotten_once_their_buckets_are_full_and_their_breakers_have_nothin
     world.report(3, &[]);
     assert_eq!(world.report(1, &[(of("rate", "a"), group(0, 5))]), [3], "the bucket is full again");
 }
+
+#[test]
+fn each_opening_and_closing_of_a_breaker_is_stored_and_a_successor_goes_on_with_it() {
+    let (mut world, limit) = (World::new(), refs(&["breaker"])[0].clone());
+    let ended = |succeeded, failed| PermitGroup { ended: EndedPermits { succeeded, failed, ..EndedPermits::default() }, ..group(0, 0) };
+    world.report(1, &[(refs(&["breaker"]), ended(0, 2))]);
+    assert_eq!(world.coordinator.begin_storing(world.now), None, "it is still closed");
+    world.report(1, &[(refs(&["breaker"]), ended(0, 1))]);
+    let lost = world.coordinator.begin_storing(world.now).unwrap();
+    world.coordinator.end_storing(lost);
+    let stored = world.coordinator.begin_storing(world.now).unwrap();
+    assert_eq!(stored, [(limit.clone(), Some(Millis(world.now.0 + 5_000)))]);
+
+    world.elect();
+    world.coordinator.take_over_breakers(stored);
+    assert_eq!(world.ask(&["breaker"], 5), 0);
+    world.pass(3_000);
+    assert_eq!(world.ask(&["breaker"], 5), 1, "one attempt probes");
+    world.report(1, &[(refs(&["breaker"]), ended(1, 0))]);
+    assert_eq!(world.coordinator.begin_storing(world.now), Some(vec![(limit, None)]));
+}

@@ -3,7 +3,7 @@
 use quorus_engine::{RunUid, Timestamp};
 use quorus_proto::log::{self, acquire_slot::OnConflict, flow_answer::Answer, flow_command::Command};
 
-use super::{FlowAnswer, FlowCommand, SlotAnswer, SlotConflict, SlotKey, SlotRun, SlotStatus, buckets, slots::Claim};
+use super::{FlowAnswer, FlowCommand, SlotAnswer, SlotConflict, SlotKey, SlotRun, SlotStatus, breakers, buckets, slots::Claim};
 use crate::{
     codec::{self, CodecError, uid_from_proto, uid_to_proto},
     limits::{LimitSpec, Meter},
@@ -55,6 +55,9 @@ pub(crate) fn command_to_proto(command: &FlowCommand) -> log::FlowCommand {
         }),
         FlowCommand::ReserveTokens { buckets } => Command::ReserveTokens(log::ReserveTokens {
             buckets: buckets.iter().map(|(limit, full_at)| buckets::to_proto(limit, *full_at)).collect(),
+        }),
+        FlowCommand::StoreBreakers { breakers } => Command::StoreBreakers(log::StoreBreakers {
+            breakers: breakers.iter().map(|(limit, open_until)| breakers::to_proto(limit, *open_until)).collect(),
         }),
         FlowCommand::SetWorkerDrained { worker, on, principal, reason } => Command::SetWorkerDrained(log::SetWorkerDrained {
             worker: worker.clone(),
@@ -113,6 +116,9 @@ pub(crate) fn command_from_proto(proto: log::FlowCommand) -> Result<FlowCommand,
         }
         Command::ReserveTokens(reserve) => {
             FlowCommand::ReserveTokens { buckets: reserve.buckets.into_iter().map(buckets::from_proto).collect() }
+        }
+        Command::StoreBreakers(store) => {
+            FlowCommand::StoreBreakers { breakers: store.breakers.into_iter().map(breakers::from_proto).collect() }
         }
         Command::SetWorkerDrained(set) => {
             FlowCommand::SetWorkerDrained { worker: set.worker, on: set.drained, principal: who(set.principal), reason: set.reason }

@@ -90,6 +90,11 @@ pub enum FlowCommand {
         /// When each bucket is full again. A time that has passed deletes the bucket, unless it has a later one.
         buckets: Vec<(LimitRef, Timestamp)>,
     },
+    /// Records that breakers have opened or closed. Since format 6.
+    StoreBreakers {
+        /// Until when each breaker is open. `None` if it has closed.
+        breakers: Vec<(LimitRef, Option<Timestamp>)>,
+    },
     /// Drains a worker, or ends that. A drained worker gets no new tasks.
     SetWorkerDrained {
         /// The name of the worker.

@@ -3,7 +3,7 @@
 //! Reading order: [`slot`] (which runs hold a concurrency key or wait for it), [`slots`] (the rules), [`switches`]
 //! (limits, paused queues, drained workers and paused workflows; there are few, so every node keeps all of them in
 //! memory), [`parked`] (runs that wait for the end of their workflow's pause, or for an objective), [`meters`] (usage
-//! of shared budgets), [`buckets`] (used tokens of rates), [`news`] (how a node learns of changes), [`command`], [`codec`].
+//! of shared budgets), [`buckets`] (used tokens of rates), [`breakers`], [`news`] (how a node learns of changes), [`command`], [`codec`].
 //!
 //! | family | key | value |
 //! |---|---|---|
@@ -17,8 +17,10 @@
 //! | `paused workflow` | `[0]'o'[namespace 0][workflow]` | `log.StoredSwitch` |
 //! | `meter` | `[0]'U'` and the meter, as in the shards | `log.StoredMeter`, until two days after its end |
 //! | `rate bucket` | `[0]'t'[limit 0][key]` | `log.RateBucket`, until the bucket is full |
+//! | `breaker` | `[0]'9'[limit 0][key]` | `log.StoredBreaker`, until it closes; since format 6 |
 //! | `parked run` | `[0]'f'[namespace 0][workflow 0][time of its start][uid]` | empty |
 
+mod breakers;
 mod buckets;
 mod codec;
 mod command;
@@ -32,6 +34,7 @@ mod switches;
 #[cfg(test)]
 mod tests;
 
+pub(super) use breakers::all as open_breakers;
 pub(super) use buckets::{all as rate_buckets, empty_all as empty_rate_buckets};
 pub(super) use codec::{answer_from_proto, answer_to_proto, command_from_proto, command_to_proto};
 pub use command::{FlowAnswer, FlowCommand};
@@ -154,6 +157,10 @@ fn carry_out(
         }
         FlowCommand::ReserveTokens { buckets } => {
             buckets::reserve(overlay, time, buckets)?;
+            Ok(FlowAnswer::Changed { changed: true, revision: index, more: false })
+        }
+        FlowCommand::StoreBreakers { breakers } => {
+            breakers::store(overlay, breakers)?;
             Ok(FlowAnswer::Changed { changed: true, revision: index, more: false })
         }
         FlowCommand::SetWorkerDrained { worker, on, principal, reason } => {

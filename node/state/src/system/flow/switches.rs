@@ -125,8 +125,13 @@ pub(super) fn delete_limit(overlay: &mut Overlay<'_>, name: &str) -> Result<bool
     let existed = overlay.get(&key)?.is_some();
     if existed {
         overlay.delete(key);
+        super::breakers::delete_all(overlay, name)?;
     }
     Ok(existed)
+}
+
+pub(super) fn has_limit(overlay: &Overlay<'_>, name: &str) -> Result<bool, StoreError> {
+    Ok(overlay.get(&key(Family::Limit, name))?.is_some())
 }
 
 /// Turns a switch on or off. Returns false if it already was on or off.

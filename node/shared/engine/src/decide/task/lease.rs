@@ -12,6 +12,10 @@ pub(in crate::decide) fn lease(decider: &mut Decider<'_, '_, '_>, step: &StepId,
     if decider.is_held_back(&instance) {
         return Err(Rejection::HeldBack(step.clone()));
     }
+    if decider.fails_by_policy(&instance) {
+        decider.settle();
+        return Ok(());
+    }
     if let Some(spent) = decider.spent(&instance) {
         if decider.draft.head().spent.is_some() {
             return Err(Rejection::BudgetSpent(spent));

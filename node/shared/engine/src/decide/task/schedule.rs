@@ -25,6 +25,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let pool = self.pool_position(instance) as usize;
         let spent = self.spent(instance);
         let waits = self.draft.head().paused_by.is_some() || self.is_held_back(instance) || spent.is_some() || self.may_have_run(instance);
+        let waits = waits || self.denies_attempt(instance);
         // Only the queue knows which workers read journals.
         let has_journal = self.draft.current(instance).is_some_and(|state| state.journal.is_some());
         let route = first.route.as_deref().or_else(|| self.draft.current(instance)?.route.as_deref());

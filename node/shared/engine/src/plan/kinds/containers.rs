@@ -21,7 +21,7 @@ impl Compiler<'_> {
         }
         let parameters = group.used.as_ref().map(|used| {
             let with = self.template(at, ".with", with.unwrap_or(&Value::Object(Default::default())));
-            Box::new(PlannedParameters { with, check: used.check.clone() })
+            Box::new(PlannedParameters { template: used.name.clone(), with, check: used.check.clone() })
         });
         let reading = if parameters.is_some() { Reading { template: Some(vertex), ..Reading::RUN } } else { at.reading };
         let inside = ExpressionPosition { reader: Reader::Inside(vertex), reading, ..at.clone() };
