@@ -17,8 +17,9 @@ use quorus_proto::v1::{
     cluster_service_client::ClusterServiceClient, file_service_client::FileServiceClient, index_service_client::IndexServiceClient,
     lifecycle_service_client::LifecycleServiceClient, limit_service_client::LimitServiceClient, log_service_client::LogServiceClient,
     policy_service_client::PolicyServiceClient, queue_service_client::QueueServiceClient, run_service_client::RunServiceClient,
-    schedule_service_client::ScheduleServiceClient, slo_service_client::SloServiceClient, trigger_service_client::TriggerServiceClient,
-    worker_admin_service_client::WorkerAdminServiceClient, workflow_service_client::WorkflowServiceClient,
+    schedule_service_client::ScheduleServiceClient, slo_service_client::SloServiceClient, template_service_client::TemplateServiceClient,
+    trigger_service_client::TriggerServiceClient, worker_admin_service_client::WorkerAdminServiceClient,
+    workflow_service_client::WorkflowServiceClient,
 };
 use tonic::{
     body::Body,
@@ -110,6 +111,10 @@ impl Calls {
 
     pub(super) fn slos(&self) -> SloServiceClient<Self> {
         SloServiceClient::new(self.clone())
+    }
+
+    pub(super) fn templates(&self) -> TemplateServiceClient<Self> {
+        TemplateServiceClient::new(self.clone())
     }
 
     pub(super) fn triggers(&self) -> TriggerServiceClient<Self> {

@@ -21,7 +21,15 @@ type Entry = (&'static str, &'static str, &'static str);
 /// The groups of the menu.
 const MENU: &[(&str, &[Entry])] = &[
     ("", &[("", "Now", "now"), ("runs", "Runs", "list"), ("approvals", "Approvals", "approval"), ("deadletters", "Dead letters", "inbox")]),
-    ("Define", &[("workflows", "Workflows", "workflow"), ("schedules", "Schedules", "calendar"), ("try", "Try a definition", "code")]),
+    (
+        "Define",
+        &[
+            ("workflows", "Workflows", "workflow"),
+            ("templates", "Templates", "copy"),
+            ("schedules", "Schedules", "calendar"),
+            ("try", "Try a definition", "code"),
+        ],
+    ),
     (
         "Govern",
         &[
@@ -47,6 +55,8 @@ const KEYS: &[(&str, &str)] = &[
 /// Builds a whole page. `visitor` is the visitor's name. With `has_session`, there is a button for logging out.
 pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Page) -> Markup {
     let elsewhere = params.elsewhere();
+    // The first page lists the problems of all namespaces, so its search must find them.
+    let searched = if page.title == "Now" { elsewhere.in_namespace(ALL_NAMESPACES) } else { elsewhere.clone() };
     html! {
         (DOCTYPE)
         html lang="en" data-zone=(zone::name()) {
@@ -64,7 +74,7 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                 header class="top" {
                     a class="product" href=(elsewhere.link("")) { img src=(assets::address("icon.svg")) alt="" width="24" height="24"; "Quorus" }
                     form role="search" action="runs" {
-                        @for (name, value) in elsewhere.except(&[]) { input type="hidden" name=(name) value=(value); }
+                        @for (name, value) in searched.except(&[]) { input type="hidden" name=(name) value=(value); }
                         input id="find" type="search" name="filter" placeholder="Search runs"
                             aria-label="Search runs by id, workflow, label, search value or error" autocomplete="off" spellcheck="false";
                     }

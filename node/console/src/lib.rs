@@ -110,6 +110,7 @@ impl Console {
             .route("/ui/audit", get(pages::audit::page))
             .route("/ui/workflows", get(pages::workflows::page))
             .route("/ui/workflow", get(pages::workflow::page))
+            .route("/ui/templates", get(pages::workflow::templates::page))
             .route("/ui/try", get(pages::editor::page).post(pages::editor::send))
             .route("/ui/policies", get(pages::policies::page).post(pages::policies::change))
             .route("/ui/costs", get(pages::costs::page))

@@ -6,7 +6,7 @@ use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
 use quorus_text as text;
 use quorus_views::states::Settled;
 
-use super::{Content, Look, Opened, Outline, Progress, Rollback, is_loop, items};
+use super::{Content, Look, Opened, Outline, Progress, Rollback, is_loop, items, kind_of_group};
 use crate::{
     params::Params,
     parts::{Tone, duration, icon},
@@ -118,6 +118,7 @@ impl<'d> Drawing<'d> {
                 data-box=(step.step) data-level=(step.level) data-needs=[given(step.needs.join(" "))] data-holds=[given(holds)] {
                 div class="graph-own" {
                     div class="graph-row" { (self.head(step, &facts)) (self.compensation(step, facts.state)) (inside.toggle) }
+                    (self.race(step, instance, facts.state))
                     (inside.summary)
                 }
                 @if is_open { div class="graph-scope" { (inside.boxes) } }
@@ -130,7 +131,7 @@ impl<'d> Drawing<'d> {
         let kind = match self.run.as_ref().zip(*state) {
             _ if step.kind == KindName::Task => step.task_type.as_str(),
             Some((run, state)) if text::is_copied(run.progress.run, state) => text::step_kind(run.progress.run, state),
-            _ => step.kind.as_str(),
+            _ => kind_of_group(step).unwrap_or(&step.kind),
         };
         let attempts = state.map_or(0, quorus_text::tries);
         let content = html! {
@@ -155,6 +156,7 @@ impl<'d> Drawing<'d> {
         let tooltip = html! {
             (step.step)
             @if let Some(child) = child { "\nrun " (child.run_id) " of " (child.workflow) }
+            @if !step.template.is_empty() { "\nuses the template " (step.template) }
             @if !step.condition.is_empty() { "\nif " (text::brief(&step.condition, DETAIL_MAX)) }
             @if attempts > 1 { "\n" (attempts) " attempts" } @else if let (Some(allowed), None) = (allowed, &self.run) { "\nup to " (allowed) " attempts" }
             @if let Some(failure) = state.and_then(|state| state.failure.as_ref()) { "\n" (text::brief(&text::failure(Some(failure)), DETAIL_MAX)) }
@@ -164,6 +166,29 @@ impl<'d> Drawing<'d> {
                 a class="graph-head" href=(run.link(path)) data-swap[run.is_here()] aria-current=[run.current(path)] title=(tooltip) { (content) }
             } @else {
                 div class="graph-head" title=(tooltip) { (content) }
+            }
+        }
+    }
+
+    /// The rule of a race, or its winner. As in the engine, that is the step that has succeeded first.
+    fn race(&self, step: &PlannedStep, instance: Instance<'_>, state: Option<&StepState>) -> Markup {
+        if !step.race {
+            return Markup::default();
+        }
+        let succeeded = |member: &&PlannedStep| {
+            let state = self.run.as_ref()?.facts(member, instance).state.filter(|state| state.status() == StepStatus::Succeeded)?;
+            Some((state.ended_at.map(|time| (time.seconds, time.nanos)), member.step.clone()))
+        };
+        let winner = self.outline.members(&step.step).iter().filter(|member| member.role == RoleName::Body).filter_map(succeeded);
+        html! {
+            div class="graph-caption" {
+                span {
+                    @match winner.min_by_key(|(ended_at, _)| *ended_at) {
+                        Some((_, winner)) => { "Won by " b { (winner) } }
+                        None if state.is_some_and(|state| state.status() == StepStatus::Failed) => "No step has won",
+                        None => "The first success wins",
+                    }
+                }
             }
         }
     }

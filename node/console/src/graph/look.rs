@@ -28,6 +28,7 @@ impl Look {
             (StepStatus::Failed, ..) => Tone::Bad,
             (_, _, Some((tone, _))) => tone,
             (StepStatus::Succeeded, None, _) if has_failures => Tone::Unsure,
+            (StepStatus::BackingOff, ..) if states::is_blocked(state) => Tone::Unsure,
             (StepStatus::Awaiting, ..) if state.kind == KindName::Approval => Tone::Approval,
             (StepStatus::Cancelled, ..) if !has_begun(state) => Tone::Pending,
             (status, ..) => step_tone(status),

@@ -30,6 +30,11 @@ pub(crate) use self::{
 };
 use crate::{params::Params, parts::icon};
 
+/// What a group is if it is more than a group: a race, or the use of a template, which has the name of that.
+pub(crate) fn kind_of_group(step: &PlannedStep) -> Option<&str> {
+    if step.race { Some("race") } else { Some(step.template.as_str()).filter(|name| !name.is_empty()) }
+}
+
 /// Draws a definition, with all containers open.
 pub(crate) fn plan(steps: &[PlannedStep]) -> Markup {
     pane(&Drawing::of_definition(&Outline::new(steps)).all(), false)

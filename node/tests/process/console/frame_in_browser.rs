@@ -129,6 +129,10 @@ async fn texts_move_nothing_around_them(browser: &Browser, console: &str) {
 }
 
 async fn words_find_runs_and_say_why(browser: &Browser, console: &str) {
+    search(browser, console, "connection refused").await;
+    lists(browser, &["default / backup-1", "shop / backup-1"]).await;
+    // Only the first page searches all namespaces.
+    let console = &format!("{console}approvals");
     search(browser, console, "fleet").await;
     lists(browser, &["patch-fleet"]).await;
     browser.shows("3 failed items").await;

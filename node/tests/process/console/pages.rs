@@ -406,3 +406,38 @@ spec: {cron: \"0 0 1 1 *\", run: {workflow: render}}
     assert!(paused.iter().any(|queue| queue.paused.is_some()), "{paused:?}");
     assert_eq!(browser.submit(page, "change=guess").await.status(), StatusCode::BAD_REQUEST);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn races_and_templates_are_named_and_polls_hide_no_run() {
+    let cluster = Cluster::start(1).await;
+    let (client, browser) = (cluster.client(), Browser::of(&cluster));
+    let race = "{id: first, group: {race: true, steps: [{id: go, signal: {name: go}}, {id: late, wait: {for: 1h}}]}}";
+    let definitions = [
+        ("Template", "announce", "steps: [{id: say, set: 1}]".to_owned()),
+        ("Workflow", "release", format!("steps: [{{id: tell, use: announce}}, {race}]")),
+        ("Workflow", "fetch", "steps: [{id: a, set: 1}], output: {events: []}".to_owned()),
+        ("Trigger", "t", "poll: {workflow: fetch, every: 1h}, event_id: '${event.body}', start: {workflow: release}".to_owned()),
+    ];
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    let text = definitions
+        .map(|(kind, name, spec)| format!("---\n{{api_version: quorus/v1, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}\n"));
+    std::fs::write(&file, text.concat()).unwrap();
+    assert!(quorus(&cluster).args(["apply", "-f"]).arg(file.path()).status().unwrap().success());
+    start(&client, "release", "r", 0).await;
+
+    for what in ["The first success wins", "In the race", "uses the template announce"] {
+        browser.shows("run?id=r", what).await;
+    }
+    client.signal_run(v1::SignalRunRequest { run_id: "r".into(), name: "go".into(), ..Default::default() }).await.unwrap();
+    browser.shows("run?id=r", "Won by <b>go</b>").await;
+    for what in ["use: default/announce", "workflow?name=release", "quorus/terraform"] {
+        browser.shows("templates?name=announce", what).await;
+    }
+    browser.shows("runs?label=quorus.poll", "quorus.poll.t").await;
+    for page in ["", "runs"] {
+        browser.shows(page, "run?id=r&").await;
+        assert!(!browser.text(page).await.contains("quorus.poll.t"), "{page}");
+    }
+    let search = browser.text("").await.split("role=\"search\"").nth(1).unwrap().split("</form>").next().unwrap().to_owned();
+    assert!(search.contains(r#"name="namespace" value="*""#), "{search}");
+}

@@ -43,6 +43,10 @@ pub(super) struct Continuation {
 }
 
 impl<'r> Effects<'r> {
+    pub(crate) fn is_race(&self, step: &str) -> bool {
+        self.plan.and_then(|plan| plan.step(&step.into())).is_some_and(PlannedStep::is_race)
+    }
+
     pub(crate) fn new(plan: Option<&'r Plan>, run: &'r v1::Run) -> Self {
         let step = |state: &'r StepState| {
             let planned = plan?.step(&state.step.as_str().into()).filter(|planned| planned.role == Role::Body)?;

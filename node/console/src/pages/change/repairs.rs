@@ -221,7 +221,7 @@ impl Subject<'_> {
         let offer = self.with_budget(self.offer(Change::Retry, " --keep-journal"), false).labelled("Retry from journal");
         let effects = html! {
             (self.continuation(&self.effects.continuation(None)))
-            (note("Functions repeat no recorded call, and the steps keep their idempotency keys."))
+            (note("Functions repeat no recorded call, and the steps keep their idempotency keys. A failure in a journal stays, so only code that handles it gets further."))
         };
         Offer { about: "go on after the last recorded call", effects, fields: vec![("keep_journal", "yes".to_owned())], ..offer }
     }

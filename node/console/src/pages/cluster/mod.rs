@@ -131,6 +131,8 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
             .extend(lacking_replicas(status).map(|lacking| html! { "Shards: " (lacking) ". The replicas to move say what they wait for" }));
     }
     problems
+        .extend(quorus_text::unreplicated(status).map(|single| html! { "Shards: " (single) ". Each is lost with the disk of its node" }));
+    problems
 }
 
 fn moves(moves: &[ReplicaMove]) -> Markup {
@@ -158,6 +160,7 @@ fn group_row(status: &GetClusterStatusResponse, group: &ShardGroup<'_>) -> Vec<M
     let replicas: Vec<_> =
         shard.replica_nodes.iter().map(|id| if is_silent(id) { format!("{id} (silent)") } else { id.to_string() }).collect();
     let health = match (shard.healthy, lacks_replica(status, shard)) {
+        (true, false) if quorus_text::is_unreplicated(status, shard) => badge(Tone::Unsure, "a single replica"),
         (true, false) => badge(Tone::Good, "healthy"),
         (true, true) => badge(Tone::Unsure, "lacks a replica"),
         (false, _) => badge(Tone::Bad, shard_problem(shard.state())),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, ShardState};
-use quorus_text::{WorkStop, work_stop};
+use quorus_text::{WorkStop, results::WITHOUT_POLLS, work_stop};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -61,6 +61,8 @@ struct Answers {
     held: Result<v1::CountRunsResponse, Status>,
     over_budget: Result<v1::ListRunsResponse, Status>,
     blocked: Result<v1::ListRunsResponse, Status>,
+    /// The steps that block the first of these runs, in the same order.
+    blocking: Vec<Option<v1::StepState>>,
     needs: Result<Vec<Needs>, Status>,
     /// What running runs wait for. Empty if the visitor may see the queues.
     running: Waits,
@@ -132,7 +134,7 @@ async fn read(
     namespaces: Result<Vec<String>, Status>,
     deadline: Instant,
 ) -> Answers {
-    let (api, namespace, of_day) = (&visitor.api, params.namespace(), format!("started>{SINCE}"));
+    let (api, namespace, of_day) = (&visitor.api, params.namespace(), format!("started>{SINCE} {WITHOUT_POLLS}"));
     let list = |namespace: &str, filter: &str, page_size: u32, with_failed_items: bool| {
         let (namespace, filter, mut runs) = (namespace.to_owned(), filter.to_owned(), api.runs());
         let request = v1::ListRunsRequest { namespace, filter, page_size, with_failed_items, ..Default::default() };
@@ -165,8 +167,10 @@ async fn read(
         },
         count(namespace, "status=open"),
         list(namespace, &of_day, RATED, false),
-        list(namespace, "parent=\"\"", LATEST, true),
+        list(namespace, &format!("parent=\"\" {WITHOUT_POLLS}"), LATEST, true),
     );
+    let blocking = blocked.iter().flat_map(|answer| &answer.runs).take(LISTED).map(|run| needs::blocking_step(api, run, deadline));
+    let blocking = across::all(blocking.collect()).await;
     let mut approvals = v1::ListApprovalsResponse::default();
     for needs in overview::chosen(params, needs.as_deref().unwrap_or_default()) {
         approvals.approvals.extend(needs.approvals.iter().flat_map(|answer| answer.approvals.clone()));
@@ -184,6 +188,7 @@ async fn read(
         held,
         over_budget,
         blocked,
+        blocking,
         needs,
         running,
         has_unasked,
@@ -235,7 +240,7 @@ fn body(params: &Params, answers: &Answers) -> Markup {
     let mut subjects: Vec<Subject> = answers.cluster.iter().map(|answer| subjects::ill_cluster(params, answer)).collect();
     subjects.extend(answers.queues.iter().map(|answer| subjects::unserved_queues(params, answer)));
     subjects.extend(answers.limits.iter().map(|answer| subjects::open_breakers(params, answer)));
-    subjects.extend(answers.blocked.iter().map(|answer| subjects::blocked(params, &answer.runs)));
+    subjects.extend(answers.blocked.iter().map(|answer| subjects::blocked(params, &answer.runs, &answers.blocking)));
     subjects.extend(answers.over_budget.iter().map(|answer| subjects::over_budget(params, &answer.runs)));
     subjects.extend([
         subjects::unserved_runs(params, &answers.running),
@@ -384,6 +389,7 @@ mod tests {
             held: Ok(v1::CountRunsResponse::default()),
             over_budget: Ok(v1::ListRunsResponse::default()),
             blocked: Ok(v1::ListRunsResponse::default()),
+            blocking: Vec::new(),
             needs: Ok(vec![needs]),
             open: Ok(v1::CountRunsResponse::default()),
             queues: Ok(v1::ListQueuesResponse::default()),

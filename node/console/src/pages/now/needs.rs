@@ -123,6 +123,13 @@ fn is_unrepaired(run: &v1::Run) -> bool {
     run.status() == RunStatus::Failed && run.repairs.last().is_none_or(|repair| repair.repair != Repair::Compensate)
 }
 
+/// The blocked function of a listed run, which has no steps. `None` if the run can't be read now.
+pub(super) async fn blocking_step(api: &Calls, run: &v1::Run, deadline: Instant) -> Option<v1::StepState> {
+    let (namespace, run_id, run_uid) = (run.namespace.clone(), run.run_id.clone(), run.run_uid.clone());
+    let read = answer(deadline, api.runs().get_run(v1::GetRunRequest { namespace, run_id, run_uid, ..Default::default() })).await;
+    read.ok()?.run?.steps.into_iter().find(quorus_views::states::is_blocked)
+}
+
 pub(super) fn schedule_name(state: &v1::ScheduleState) -> &str {
     state.schedule.as_ref().and_then(|schedule| schedule.metadata.as_ref()).map_or("", |metadata| &metadata.name)
 }

@@ -89,7 +89,7 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
             @if let Ok(cluster) = &answers.cluster {
                 @let up = format!("{} of {}", cluster.nodes.iter().filter(|node| node.reachable).count(), cluster.nodes.len());
                 @let note = match cluster.shards.iter().filter(|shard| !shard.healthy).count() {
-                    0 => text::lacking_replicas(cluster).map_or_else(|| "shards healthy".to_owned(), |lacking| format!("shards: {lacking}")),
+                    0 => text::lacking_replicas(cluster).or_else(|| text::unreplicated(cluster)).map_or_else(|| "shards healthy".to_owned(), |lacking| format!("shards: {lacking}")),
                     ill => format!("{} not healthy", text::plural(ill, "shard")),
                 };
                 (figure(elsewhere.link("cluster"), "Nodes up", up, &note))

@@ -203,19 +203,22 @@ pub(super) fn over_budget(params: &Params, runs: &[v1::Run]) -> Subject {
     }
 }
 
-pub(super) fn blocked(params: &Params, runs: &[v1::Run]) -> Subject {
+/// `steps` has the blocked steps of the first runs.
+pub(super) fn blocked(params: &Params, runs: &[v1::Run], steps: &[Option<v1::StepState>]) -> Subject {
     let runs: Vec<_> = runs.iter().map(|run| (across::of_row(params, &run.namespace), run)).collect();
-    let row = |(own, run): &(Params, &v1::Run)| {
+    let row = |(position, (own, run)): (usize, &(Params, &v1::Run))| {
         let link = html! { (across::tag(params, own)) a href=(own.to_run(&run.run_id, &run.run_uid).link("run")) { (run.run_id) } };
-        vec![link, plain(&run.workflow)]
+        let step = steps.get(position).and_then(Option::as_ref);
+        let why = html! { @if let Some(step) = step { code { (step.step) } " " bdi { (text::brief(&text::failure(step.failure.as_ref()), FAILURE_MAX)) } } };
+        vec![link, plain(&run.workflow), why]
     };
     Subject {
         id: "blocked",
         tone: Tone::Bad,
         address: to_all(params, &runs).with("filter", BLOCKED).link("runs"),
         title: "Functions that wait for other code",
-        headers: &["Run", "Workflow"],
-        rows: runs.iter().map(row).collect(),
+        headers: &["Run", "Workflow", "Blocked by"],
+        rows: runs.iter().enumerate().map(row).collect(),
     }
 }
 

@@ -26,6 +26,9 @@ const WAITING: usize = 20;
 /// The tone and the words of the run's state.
 pub(super) fn state(run: &v1::Run) -> (Tone, String) {
     let waits_for_approval = run.steps.iter().any(asks_people);
+    if run.blocked && !run.paused && run.status() == RunStatus::Running {
+        return (Tone::Unsure, states::BLOCKED.to_owned());
+    }
     let tone = match run.status() {
         _ if run.paused => Tone::Paused,
         RunStatus::Running if waits_for_approval => Tone::Approval,

@@ -175,9 +175,7 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
     let mut tools = Markup::default();
     let content = match (tab, hidden) {
         ("timeline", _) => timeline::view(visitor, &marked, subject, run, definition).await?,
-        ("steps", _) if params.get("items").is_empty() => {
-            live(steps::view(params, run, &Rollbacks::new(run, context.plan(), &[]), selected))
-        }
+        ("steps", _) if params.get("items").is_empty() => live(steps::view(params, run, context.plan(), selected)),
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
         ("compare", _) => live(other_run::view(visitor, context).boxed().await),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),

@@ -116,7 +116,7 @@ impl Panel {
             (None, _) => match journal {
                 Some(Err(status)) => missing(status),
                 Some(Ok(page)) => {
-                    html! { div class="scroll section" tabindex="0" { (super::journal::show(params, &selected.step.step, page)) } }
+                    html! { div class="scroll section" tabindex="0" { (super::journal::show(params, selected, page)) } }
                 }
                 None => html! { div class="scroll section" tabindex="0" { (files.clone().unwrap_or_else(|| section.show(selected))) } },
             },
@@ -166,10 +166,12 @@ fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, butto
             div class="actions" { (buttons) }
         }
         ul class="about" {
-            @if !step.kind.is_empty() { li { (text::step_kind(run, step)) } }
+            @if !step.kind.is_empty() { li { (steps::kind(params, run, context.plan(), step)) } }
             @if let Some(link) = outer(params, step) { li { (link) } }
             @if !took.0.is_empty() { li { (took) } }
-            @if step.attempt > 1 { li { "attempt " (step.attempt) } }
+            @if text::tries(step) > 1 { li { "attempt " (step.attempt) } }
+            @if let Some(journal) = step.journal.as_ref().filter(|journal| journal.round > 0) { li { "round " (journal.round + 1) } }
+            @if step.journal.as_ref().is_some_and(|journal| journal.tidying_up) && step.ended_at.is_none() { li { "tidies up" } }
             @if !step.worker.is_empty() { li { "on " bdi { (step.worker) } } }
             @if until.is_some() && step.status() == StepStatus::Leased { li { "times out " (when(until.as_ref())) } }
             @if step.scope.as_ref().is_some_and(|scope| scope.total > 0) { li { (steps::counts(run, step)) } }
@@ -227,6 +229,7 @@ fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollb
                 (child.workflow) " " @if child.status() != v1::RunStatus::Unspecified { (run_badge(child.status())) }
             }
         },
+        super::journal::children(params, step),
         html! {
             @if is_loop(&step.kind) && step.ready_at.is_some() && params.get("items") != step.step {
                 a class="button small" data-swap href=(steps::to_items(params, &step.step)) { "Show the items" }

@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use super::{
     Subject,
-    story::{active, cause, tolerant_loops},
+    story::{active, cause},
     trace::{Trace, order},
 };
 use crate::visitor::Visitor;
@@ -30,8 +30,10 @@ pub(super) fn default(run: &v1::Run) -> Option<&StepState> {
     stuck
         .or_else(|| cause(run))
         .or_else(|| active(run).min_by_key(urgency))
-        .or_else(|| tolerant_loops(run).next())
+        .or_else(|| quorus_views::states::tolerant_loops(run).next())
         .or_else(|| last(|step| step.status() == StepStatus::Failed))
+        // The steps that have lost a race end after its winner.
+        .or_else(|| last(|step| step.status() == StepStatus::Succeeded).filter(|_| run.status() == RunStatus::Succeeded))
         .or_else(|| last(|step| step.ready_at.is_some() && step.status() != StepStatus::Skipped))
         .or(run.steps.first())
 }

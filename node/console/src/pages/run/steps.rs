@@ -21,7 +21,8 @@ const DETAIL_MAX: usize = 120;
 const DEPTH_MAX: usize = 6;
 
 /// Shows the steps from the position in the parameter `from` on, and marks the one with the id `selected`.
-pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, selected: &str) -> Markup {
+pub(super) fn view(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], selected: &str) -> Markup {
+    let rollbacks = &Rollbacks::new(run, plan, &[]);
     let steps = tree::ordered(&run.steps);
     let from = params.number("from").map_or(0, |from| from as usize).min(steps.len());
     let row = |(depth, step): &(usize, &StepState)| {
@@ -30,7 +31,7 @@ pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, select
                 a data-swap href=(to_step(params, &step.step)) class={ "depth-" (depth.min(&DEPTH_MAX)) }
                     aria-current=[(step.step == selected).then_some("true")] { (tree::label(step)) }
             },
-            plain(text::step_kind(run, step)),
+            kind(params, run, plan, step),
             state(step, rollbacks),
             duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref()),
             detail(params, run, step),
@@ -49,6 +50,18 @@ pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, select
                 @if is_cut { " Further items are left out: open their loop." }
             }
         }
+    }
+}
+
+/// The kind of a step. The use of a template is a link to that.
+pub(super) fn kind(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], step: &StepState) -> Markup {
+    let id = quorus_engine::StepId::from(step.step.as_str());
+    let is_group = step.kind == quorus_engine::KindName::Group && !text::is_copied(run, step);
+    match is_group.then(|| plan.iter().find(|planned| planned.step == id.planned())).flatten() {
+        Some(planned) if !planned.template.is_empty() => {
+            html! { "uses " a href=(params.elsewhere().with("name", &planned.template).link("templates")) { (planned.template) } }
+        }
+        planned => plain(planned.and_then(crate::graph::kind_of_group).unwrap_or(text::step_kind(run, step))),
     }
 }
 
@@ -161,17 +174,17 @@ mod tests {
         let steps = std::iter::once(step("hosts", StepStatus::Running)).chain((0..10_000).map(item)).collect();
         let run = v1::Run { steps, ..v1::Run::default() };
         let params = Params::parse(&format!("id={}&uid={}&namespace=shop", "r".repeat(200), "0".repeat(32)));
-        let text = view(&params, &run, &Rollbacks::default(), "").into_string();
+        let text = view(&params, &run, &[], "").into_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
         assert!(text.contains("from=200") && text.contains("hosts[198]") && !text.contains("hosts[199]"));
-        let text = view(&params.with("from", "10000"), &run, &Rollbacks::default(), "").into_string();
+        let text = view(&params.with("from", "10000"), &run, &[], "").into_string();
         assert!(text.contains("hosts[9999]") && text.contains("from=9800") && !text.contains(r#"rel="next""#), "{text}");
     }
 
     #[test]
     fn a_loop_that_was_partly_undone_is_not_green() {
         let (run, plan) = partly_undone();
-        let shown = view(&Params::default(), &run, &Rollbacks::new(&run, &plan, &[]), "");
+        let shown = view(&Params::default(), &run, &plan, "");
         assert!(words(&shown).contains("hostsfor_eachnot fully undone") && !shown.0.contains("good"), "{}", shown.0);
     }
 
@@ -179,9 +192,6 @@ mod tests {
     fn an_undone_step_is_not_shown_as_succeeded() {
         let migrate = StepState { compensation: CompensationState::Completed.into(), ..step("migrate", StepStatus::Succeeded) };
         let run = v1::Run { steps: vec![migrate, step("promote", StepStatus::Cancelled)], ..v1::Run::default() };
-        assert!(
-            words(&view(&Params::default(), &run, &Rollbacks::new(&run, &[], &[]), ""))
-                .ends_with("migratetaskundonepromotetasknot executed")
-        );
+        assert!(words(&view(&Params::default(), &run, &[], "")).ends_with("migratetaskundonepromotetasknot executed"));
     }
 }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use quorus_engine::{KindName, RoleName, failed_step, message_of_child};
 use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
 use quorus_text as text;
-use quorus_views::states::{Items, asks_people};
+use quorus_views::states::{Items, asks_people, is_blocked, tolerant_loops, tolerated_steps};
 
 use super::{
     ansi,
@@ -12,7 +12,7 @@ use super::{
     to_step,
     undone::{self, Clause},
 };
-use crate::{graph::is_loop, offer::capital, pages::change::Effects, params::Params, parts::when};
+use crate::{offer::capital, pages::change::Effects, params::Params, parts::when};
 
 /// The largest number of steps that a sentence names. The others are counted.
 const NAMED: usize = 3;
@@ -25,12 +25,6 @@ pub(super) fn cause(run: &v1::Run) -> Option<&StepState> {
     // If the step is in an item that the run does not list, its loop stands for it.
     let mut outwards = std::iter::successors(Some(id), |id| id.as_item().map(|(of, _)| of).or_else(|| id.within()));
     outwards.find_map(|id| run.steps.iter().find(|step| step.step == id.as_str()))
-}
-
-/// The loops that have succeeded although some of their items have failed.
-pub(super) fn tolerant_loops(run: &v1::Run) -> impl Iterator<Item = &StepState> {
-    let has_failures = |step: &StepState| step.scope.as_ref().is_some_and(|scope| scope.failed > 0);
-    run.steps.iter().filter(move |step| step.status() == StepStatus::Succeeded && is_loop(&step.kind) && has_failures(step))
 }
 
 /// The steps that are executed or wait now. A loop stands for its items, and the steps of a group for the group.
@@ -78,6 +72,10 @@ impl Story<'_> {
                 let own = message_of_child(own);
                 if own.is_empty() { &failure.r#type } else { own }
             }
+            (None, None) if run.blocked && !run.paused => {
+                let failure = run.steps.iter().find(|step| is_blocked(step))?.failure.as_ref();
+                return Some(text::brief(&ansi::plain(&text::failure(failure)), MESSAGE_MAX)).filter(|why| !why.is_empty());
+            }
             (stop, _) => stop.or(run.paused_by.as_ref().filter(|_| run.paused))?.reason.as_str(),
         };
         Some(text::brief(&ansi::plain(why), MESSAGE_MAX)).filter(|why| !why.is_empty())
@@ -124,7 +122,8 @@ impl Story<'_> {
     fn progress(&self) -> Markup {
         let active: Vec<_> = active(self.run).collect();
         type Suits = fn(&StepState) -> bool;
-        let phrases: [(&str, Suits); 5] = [
+        let phrases: [(&str, Suits); 6] = [
+            ("Waits for other code, because a mistake blocks ", is_blocked),
             ("Waits for approval at ", asks_people),
             ("Waits for the next attempt of ", |step| step.status() == StepStatus::BackingOff),
             ("Is executing ", |step| matches!(step.status(), StepStatus::Leased | StepStatus::Running)),
@@ -132,9 +131,14 @@ impl Story<'_> {
             ("Waits at ", |_| true),
         ];
         for (phrase, suits) in phrases {
-            let links: Vec<_> = active.iter().filter(|step| suits(step)).map(|step| self.with_counts(step)).collect();
-            if !links.is_empty() {
-                return html! { (phrase) (listed(&links)) };
+            let steps: Vec<_> = active.iter().filter(|step| suits(step)).collect();
+            let links: Vec<_> = steps.iter().map(|step| self.with_counts(step)).collect();
+            if let Some(first) = steps.first() {
+                let is_race = self.effects.is_race(&first.parent) && steps.iter().all(|step| step.parent == first.parent);
+                return html! {
+                    (phrase) (listed(&links))
+                    @if is_race { ". In the race " (self.link_to(&first.parent, &first.parent)) ", the first step that succeeds wins" }
+                };
             }
         }
         html! { "Is running" }
@@ -163,11 +167,7 @@ impl Story<'_> {
             html! { (scope.failed) " of " (text::plural(scope.total as usize, "item")) " of " (self.link(step)) }
         };
         let mut failures: Vec<_> = tolerant_loops(self.run).map(of_loop).collect();
-        // In other runs, the API does not tell which failures were tolerated.
-        if self.run.failure.is_none() && matches!(self.run.status(), RunStatus::Succeeded | RunStatus::Running) {
-            let is_own = |step: &&StepState| step.status() == StepStatus::Failed && step.parent.is_empty() && step.role.is_empty();
-            failures.extend(self.run.steps.iter().filter(is_own).map(|step| self.link(step)));
-        }
+        failures.extend(tolerated_steps(self.run).map(|step| self.link(step)));
         let add =
             |sum: Items, items: Items| Items { redriven: sum.redriven + items.redriven, discarded: sum.discarded + items.discarded, ..sum };
         let settled = tolerant_loops(self.run).map(|step| Items::of(self.run, step)).fold(Items::default(), add).settled();
@@ -183,7 +183,8 @@ impl Story<'_> {
             RunReasonKind::StepFailed => cause(self.run).is_some_and(|cause| cause.step == reason.step),
             RunReasonKind::Paused => self.run.status() == RunStatus::Running,
             RunReasonKind::Rollback => self.effects.has_plan(),
-            _ => false,
+            // Without its advice this says nothing, and the page has a button for that.
+            _ => reason.command.contains(" --keep-journal"),
         };
         let note = |reason: &v1::RunReason| {
             let said = text::brief(&ansi::plain(&reason.statement), 2 * MESSAGE_MAX);
@@ -236,7 +237,7 @@ fn listed(names: &[Markup]) -> Markup {
 
 fn by(decision: &v1::Decision) -> Markup {
     html! {
-        @if let Some(principal) = &decision.principal { " by " bdi { (principal.subject) } }
+        @if let Some(principal) = decision.principal.as_ref().filter(|by| !by.subject.is_empty()) { " by " bdi { (principal.subject) } }
     }
 }
 
@@ -358,5 +359,14 @@ pub(super) mod tests {
         let run =
             v1::Run { status: RunStatus::Running.into(), steps: vec![step("docs", StepStatus::Leased), approval], ..Default::default() };
         assert_eq!(told(&run, &[]).0, "Waits for approval at sign_off.");
+    }
+
+    #[test]
+    fn a_blocked_function_is_named_with_its_mistake() {
+        let journal = Some(v1::JournalState { blocked: 2, ..Default::default() }.into());
+        let failure = Some(v1::Failure { r#type: "KeyError".into(), message: "'a'".into(), ..Default::default() });
+        let steps = vec![StepState { journal, failure, ..step("pay", StepStatus::BackingOff) }];
+        let run = v1::Run { status: RunStatus::Running.into(), blocked: true, steps, ..Default::default() };
+        assert_eq!(told(&run, &[]), ("Waits for other code, because a mistake blocks pay.".to_owned(), vec!["KeyError: 'a'".to_owned()]));
     }
 }

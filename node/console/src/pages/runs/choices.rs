@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 use quorus_proto::v1;
+use quorus_text::results::WITHOUT_POLLS;
 
 use super::chart::period;
 use crate::{params::Params, parts::icon, visitor::Visitor};
@@ -37,6 +38,11 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
+/// True if the polls of triggers are left out, which would hide all other runs. A search, and the choice of a workflow or a label, find them.
+pub(crate) fn hides_polls(params: &Params) -> bool {
+    ["filter", "workflow", "label"].iter().all(|name| params.get(name).is_empty())
+}
+
 /// The filter of the page: its text, and a condition for each choice but the state.
 pub(crate) fn wanted(params: &Params) -> String {
     let given = |name: &str| Some(params.get(name)).filter(|value| !value.is_empty());
@@ -52,6 +58,7 @@ pub(crate) fn wanted(params: &Params) -> String {
         given("since").map(|since| format!("started>{since}")),
         given("from").map(|from| format!("started>=@{from}")),
         given("until").map(|until| format!("started<@{until}")),
+        hides_polls(params).then(|| WITHOUT_POLLS.to_owned()),
     ];
     conditions.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
@@ -154,7 +161,10 @@ mod tests {
         let params = Params::parse("filter=late%3Dtrue&workflow=etl&from=5&until=9").with("label", "a b=say \"x=y\"");
         let filter = quorus_node_state::query::parse("", &wanted(&params), quorus_engine::Timestamp(0)).unwrap();
         assert_eq!(filter.to_text(), r#"late=true workflow=etl label."a b"="say \"x=y\"" started>=@5 started<@9"#);
-        assert_eq!((wanted(&Params::default()), wanted(&Params::parse("since=1h"))), (String::new(), "started>1h".to_owned()));
+        assert_eq!(
+            (wanted(&Params::default()), wanted(&Params::parse("since=1h"))),
+            (WITHOUT_POLLS.to_owned(), format!("started>1h {WITHOUT_POLLS}"))
+        );
     }
 
     #[test]

@@ -18,6 +18,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
+use quorus_text::results::{POLL_LABEL, WITHOUT_POLLS};
 use tonic::{Code, Status};
 
 pub(crate) use self::table::run_table;
@@ -202,6 +203,7 @@ fn all(params: &Params, found: &Found, permitted: Permitted) -> Markup {
 fn list(params: &Params, found: &Found, permitted: Permitted) -> Markup {
     let Listed { runs, next, is_long_search, .. } = &found.listed;
     let search = Search::of(&found.filter);
+    let is_filtered = !found.filter.is_empty() && found.filter != WITHOUT_POLLS;
     html! {
         @if !runs.is_empty() {
             (table::searched_table(params, &tree::rows(runs, children(params)), &found.waits, &search, !changes(permitted).is_empty()))
@@ -209,19 +211,23 @@ fn list(params: &Params, found: &Found, permitted: Permitted) -> Markup {
             p class="empty" { "No match yet. The button below searches older runs." }
         } @else {
             p class="empty" {
-                "There are no " @if !params.get("page").is_empty() { "older " } @else if !found.filter.is_empty() { "such " }
+                "There are no " @if !params.get("page").is_empty() { "older " } @else if is_filtered { "such " }
                 "runs in " (params.namespace_words()) ". "
                 @if !params.is_all_namespaces() {
                     a href=(params.in_namespace(ALL_NAMESPACES).with("page", "").link("runs")) { "Search all namespaces" }
-                    @if !found.filter.is_empty() { " · " }
+                    @if is_filtered { " · " }
                 }
-                @if !found.filter.is_empty() { a href=(params.elsewhere().link("runs")) { "Show all runs" } }
+                @if is_filtered { a href=(params.elsewhere().link("runs")) { "Show all runs" } }
             }
         }
         div class="pages" {
             @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("runs")) { "Newest" } }
             @if !next.is_empty() { a class="button" href=(params.with("page", next).link("runs")) rel="next" { "Older" (icon("right")) } }
             @if search.has_words() || (!next.is_empty() && runs.len() < tree::RUNS) { span class="quiet" { (search::reach(next)) } }
+            @if search.has_words() && !runs.is_empty() && !params.is_all_namespaces() {
+                a href=(params.in_namespace(ALL_NAMESPACES).with("page", "").link("runs")) { "Search all namespaces" }
+            }
+            @if choices::hides_polls(params) { a href=(params.with("page", "").with("label", POLL_LABEL).link("runs")) { "Polls of triggers have their own list" } }
             @if *is_long_search {
                 span class="quiet" { "This search reads many runs, so the page is not updated automatically." }
             } @else if let Some(seconds) = found.counts.every() {

@@ -129,6 +129,8 @@ fn run_row(params: &Params, (depth, run): (usize, &v1::Run), waits: &Waits, sear
     let step = run.parent.as_ref().filter(|_| depth > 0 && run.run_id.ends_with(&run.run_uid)).map(|parent| parent.step.as_str());
     let name = match step {
         Some(step) if run.run_id.starts_with("redrive-") => format!("redrive of {step}"),
+        // All children of a function that was started alone have this step.
+        Some("main") => run.workflow.clone(),
         step => step.unwrap_or(&run.run_id).to_owned(),
     };
     let labels: Vec<_> = run.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -200,7 +202,8 @@ fn progress(run: &v1::Run, waits: &Waits) -> Progress {
 fn stop(run: &v1::Run) -> Option<(String, String)> {
     if let Some(decision) = run.stopped_by.as_ref().filter(|_| run.status() != RunStatus::Failed) {
         let by = decision.principal.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
-        return Some((String::new(), format!("by {by}{}{}", if decision.reason.is_empty() { "" } else { ": " }, decision.reason)));
+        let parts = [if by.is_empty() { String::new() } else { format!("by {by}") }, decision.reason.clone()];
+        return Some((String::new(), parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")));
     }
     let failure = run.failure.as_ref()?;
     let (step, message) =

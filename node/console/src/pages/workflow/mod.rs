@@ -3,6 +3,7 @@
 //! - `runs.rs`: reads its last runs. `trend.rs`: their durations and results over time. `grid.rs`: their steps.
 //! - `related.rs`: its schedules, triggers and objectives.
 //! - `definition.rs`: the definition as YAML. `versions.rs`: the versions and their differences.
+//! - `templates.rs`: the page of the templates that workflows use.
 //!
 //! The parameter `name` names the workflow, and `version` one of its versions. Without it, the latest one is shown.
 
@@ -10,6 +11,7 @@ mod definition;
 mod grid;
 mod related;
 pub(super) mod runs;
+pub(crate) mod templates;
 mod trend;
 mod versions;
 

@@ -90,12 +90,21 @@ pub(super) fn timeline(params: &Params, tries: &[Try], plan: &Plan<'_>, notes: &
             @if lines.is_empty() { p class="empty" { "No step has begun." } }
             div class="timeline-lines" {
                 (drawing.backdrop(&lines))
-                @for line in &lines { @if line.shape == Shape::Items { (drawing.items(line)) } @else { (drawing.line(line)) } }
+                @for line in &lines {
+                    @match line.shape {
+                        Shape::Items => (drawing.items(line)),
+                        Shape::Calls(lane) => (drawing.calls(line, lane)),
+                        Shape::Own | Shape::Closed => (drawing.line(line)),
+                    }
+                }
             }
         }
         div class="timeline-foot" {
             (drawing.legend())
             @for note in notes { p { (note) } }
+            @for row in chosen.rows.iter().filter(|row| row.calls.left_out > 0) {
+                p { "Of " (row.step) ", " (text::plural(row.calls.left_out, "call")) " with other names, or side by side, are only in its journal." }
+            }
             @if left_out > 0 { p { (LINES_MAX) " lines are drawn, failures and the critical path first. " (left_out) " are left out." } }
         }
     }
@@ -186,7 +195,12 @@ impl Drawing<'_> {
 
     fn legend(&self) -> Markup {
         let drawn = self.tree.rows.iter().filter(|row| row.status != StepStatus::Skipped);
-        let mut kinds: Vec<_> = drawn.flat_map(|row| &row.bars).map(|bar| bar.kind).collect::<BTreeSet<_>>().into_iter().collect();
+        let mut kinds: Vec<_> = drawn
+            .flat_map(|row| row.bars.iter().chain(row.calls.lanes.iter().flat_map(|lane| &lane.bars)))
+            .map(|bar| bar.kind)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect();
         kinds.sort_by_key(|kind| !kind.works());
         let path = (!self.tree.critical.is_empty()).then_some(("path", "critical path"));
         let cut = self.axis.cuts().next().map(|_| ("cut", "idle, not to scale"));
@@ -201,13 +215,14 @@ impl Drawing<'_> {
         let ((tone, state), is_critical) = (state(row, has_failed_items), self.tree.critical.contains(&line.row));
         let bars = if line.shape == Shape::Closed { self.bars_in(line.row) } else { row.bars.iter().collect() };
         let is_selected = !row.step.is_empty() && row.step == self.selected;
+        let tries = row.attempts.saturating_sub(row.resumed);
         html! {
             a.timeline-line.critical[is_critical] data-swap href=(self.view.with("step", &row.step).link("run")) data-step=(row.step)
                 aria-current=[is_selected.then_some("true")] {
                 span data-depth=(line.depth.min(5)) title=(text::named(&row.step, &row.item_name)) {
                     span class=(tone.class()) { (tone.icon()) }
                     bdi { (label(row)) }
-                    @if row.attempts > 1 { small class="unsure" title={ (row.attempts) " attempts in all" } { "×" (row.attempts) } }
+                    @if tries > 1 { small class="unsure" title={ (tries) " attempts in all" } { "×" (tries) } }
                     @if !line.why.is_empty() { small class="soft" { (line.why) } }
                     span class="unseen" { ", " (state) @if is_critical { ", on the critical path" } }
                 }
@@ -219,6 +234,31 @@ impl Drawing<'_> {
                     }
                 }
                 span { @if row.status == StepStatus::Skipped { "skipped" } @else { (span(to_ms - from_ms)) } }
+            }
+        }
+    }
+
+    /// A line with calls of a durable function. It is a link to the journal.
+    fn calls(&self, line: &Line, lane: usize) -> Markup {
+        let row = &self.tree.rows[line.row];
+        let (name, bars) = (&row.calls.lanes[lane].name, Vec::from_iter(&row.calls.lanes[lane].bars));
+        let took: i64 = bars.iter().map(|bar| bar.to_ms.unwrap_or(self.tree.end_ms) - bar.from_ms).sum();
+        let failed = bars.iter().filter(|bar| bar.kind == Kind::Failed).count();
+        html! {
+            a class="timeline-line" data-swap href=(self.view.with("step", &row.step).with("show", "journal").link("run")) {
+                span data-depth=(line.depth.min(5)) title=(name) {
+                    bdi { (name) }
+                    @if failed > 0 { small class="bad" { (failed) " failed" } }
+                    @if bars.len() > 1 { small class="soft" { (bars.len()) " times" } }
+                }
+                svg height=(LINE) aria-hidden="true" {
+                    @if bars.len() > BARS {
+                        @for (kind, begin, end) in self.merge(&bars) { (bar(kind, begin, end, "")) }
+                    } @else {
+                        @for one in bars { (self.described(one)) }
+                    }
+                }
+                span { (span(took)) }
             }
         }
     }

@@ -1,12 +1,13 @@
 //! The timeline of a run: a line for each step, with a bar for each attempt and each wait.
 //!
-//! - `tries.rs`: turns events into bars. If a run was repaired, each try has its own timeline.
+//! - `tries.rs`: turns events into bars. If a run was repaired, each try has its own timeline. `calls.rs`: the bars of durable functions.
 //! - `tree.rs`: the order of the lines, the items that get one, and the critical path.
 //! - `axis.rs`: the time axis. `draw.rs`: the HTML and SVG.
 //!
 //! The parameter `try` chooses a try. `zoom` is a period in milliseconds since its begin, such as `500-2000`.
 
 mod axis;
+mod calls;
 mod draw;
 #[cfg(test)]
 mod tests;

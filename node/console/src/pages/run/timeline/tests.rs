@@ -245,3 +245,44 @@ fn a_step_in_an_item_is_not_undone_after_it_was_executed_again() {
     again.roll_back(&Rollbacks::new(&v1::Run::default(), &[], &again.unlisted()));
     assert_eq!(bars(&again, "hosts[0].patch")[1].1, Kind::Succeeded);
 }
+
+#[test]
+fn a_function_has_lines_for_its_calls_and_its_waits_are_no_retries() {
+    let mut story = Story::default();
+    let entry = |kind: v1::JournalKind, name: &str, child: &str, (from, to): (i64, i64)| {
+        let (started_at, ended_at) = (Some(timestamp(from * 1000)), Some(timestamp(to * 1000)));
+        Some(
+            v1::JournalEntry {
+                kind: kind.into(),
+                name: name.into(),
+                child_run_id: child.into(),
+                started_at,
+                ended_at,
+                ..Default::default()
+            }
+            .into(),
+        )
+    };
+    story.plans("main", "task", "", &[]).event(0, EventType::StepLeased, "main").attempt = 1;
+    story.event(2, EventType::StepJournaled, "main").journal = entry(v1::JournalKind::Step, "plan", "", (101, 102));
+    for child in ["c1", "c2"] {
+        let started = story.event(2, EventType::ChildRequested, "main");
+        (started.journal, started.child_run_id) = (entry(v1::JournalKind::Begin, "ship", "", (2, 2)), child.into());
+    }
+    let suspended = story.event(3, EventType::AttemptEnded, "main");
+    (suspended.outcome, suspended.journal) = ("suspended".into(), entry(v1::JournalKind::Wait, "bill", "", (3, 3)));
+    story.event(3, EventType::ChildRequested, "main").child_run_id = "c3".into();
+    let ended = story.event(4, EventType::ChildEnded, "main");
+    (ended.child_run_id, ended.run_status) = ("c1".into(), v1::RunStatus::Failed.into());
+    story.event(5, EventType::StepJournaled, "main").journal = entry(v1::JournalKind::Wait, "bill", "c3", (3, 5));
+    story.event(5, EventType::StepLeased, "main").attempt = 2;
+    let tries = story.tries();
+    let lanes: Vec<_> =
+        tries[0].rows[0].calls.lanes.iter().map(|lane| (lane.name.as_str(), lane.bars[0].from_ms, lane.bars[0].kind)).collect();
+    let expected =
+        [("plan", 1000, Kind::Succeeded), ("ship", 2000, Kind::Failed), ("ship", 2000, Kind::Running), ("bill", 3000, Kind::Succeeded)];
+    assert_eq!(lanes, expected);
+    assert_eq!(bars(&tries[0], "main"), [(0, Kind::Succeeded), (3, Kind::Waiting), (5, Kind::Running)]);
+    let text = story.drawn("");
+    assert!(text.contains("1 failed") && !text.contains("×2"), "{text}");
+}

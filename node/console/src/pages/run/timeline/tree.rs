@@ -52,6 +52,8 @@ pub(super) enum Shape {
     Closed,
     /// All items of a loop in one drawing.
     Items,
+    /// The calls of a durable function in the lane with this position.
+    Calls(usize),
 }
 
 impl<'t> Tree<'t> {
@@ -128,6 +130,7 @@ impl<'t> Tree<'t> {
             return lines.push(Line { row, depth, shape: Shape::Closed, why });
         }
         lines.push(Line { row, depth, shape: Shape::Own, why });
+        lines.extend((0..self.rows[row].calls.lanes.len()).map(|lane| Line { row, depth: depth + 1, shape: Shape::Calls(lane), why: "" }));
         let children = &self.children[row];
         let mut shown: BTreeMap<_, _> = children.iter().map(|child| (*child, "")).collect();
         if self.items(row).len() > ALL_ITEMS {

@@ -8,6 +8,7 @@ use quorus_proto::v1::{CompensationState, EventType, HistoryEvent, Run, StepStat
 use quorus_text as text;
 use quorus_views::states::{self, Settled, scope_compensation};
 
+use super::calls::Calls;
 use crate::{
     chart::ms,
     graph::{Look, Rollback, compensation_inside},
@@ -15,7 +16,7 @@ use crate::{
 };
 
 /// Longest description of a bar, in characters.
-const WORDS_MAX: usize = 160;
+pub(super) const WORDS_MAX: usize = 160;
 
 /// What a step did during a bar. Where bars overlap, later kinds are drawn on top.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +77,10 @@ pub(super) struct Row {
     pub(super) item_name: String,
     pub(super) status: StepStatus,
     pub(super) attempts: u32,
+    /// How many of these went on after a wait or a round of a durable function. They are no retries.
+    pub(super) resumed: u32,
+    is_suspended: bool,
+    pub(super) calls: Calls,
     pub(super) rollback: Rollback,
     /// The look of a failed item that is settled, of the failed steps in it, and of a loop whose failures are all redriven.
     pub(super) repaired: Option<(Settled, Look)>,
@@ -98,9 +103,10 @@ impl Row {
         self.status == StepStatus::Failed && self.repaired.is_none()
     }
 
-    /// The periods in which it was executed.
+    /// The periods in which it was executed, or a child run that it has got the result of.
     pub(super) fn busy(&self, end_ms: i64) -> impl Iterator<Item = (i64, i64)> {
-        self.bars.iter().filter(|bar| bar.kind.works()).map(move |bar| (bar.from_ms, bar.to_ms.unwrap_or(end_ms)))
+        let calls = self.calls.lanes.iter().flat_map(|lane| &lane.bars).filter(|bar| bar.to_ms.is_some() && bar.kind != Kind::Stopped);
+        self.bars.iter().chain(calls).filter(|bar| bar.kind.works()).map(move |bar| (bar.from_ms, bar.to_ms.unwrap_or(end_ms)))
     }
 
     fn roll_back(&mut self, rollback: Rollback) {
@@ -198,6 +204,12 @@ pub(super) fn of_history(events: &[HistoryEvent], is_approval: impl Fn(&str) -> 
             last.add(event, at_ms, &is_approval);
         }
     }
+    // The numbers of attempts go on from one try to the next.
+    let mut resumed = HashMap::<String, u32>::new();
+    for row in tries.iter_mut().flat_map(|one| &mut one.rows) {
+        row.resumed += resumed.get(&row.step).unwrap_or(&0);
+        resumed.extend((row.resumed > 0).then(|| (row.step.clone(), row.resumed)));
+    }
     tries
 }
 
@@ -230,7 +242,7 @@ pub(super) fn of_states(run: &Run, states: &[StepState]) -> Try {
             }
         }
         let row = whole.row(&state.step);
-        (row.item_name, row.attempts, row.status) = (state.item_name.clone(), state.attempt, state.status());
+        (row.item_name, row.attempts, row.status) = (state.item_name.clone(), text::tries(state), state.status());
         if let Some(at_ms) = ended_ms {
             row.end(at_ms, state.status(), words);
         }
@@ -258,6 +270,9 @@ impl Try {
     fn add(&mut self, event: &HistoryEvent, at_ms: i64, is_approval: impl Fn(&str) -> bool) {
         let step = event.step.as_str();
         let words = || text::brief(&text::event(event), WORDS_MAX);
+        if let Some(&place) = self.places.get(step) {
+            self.rows[place].calls.add(event, at_ms);
+        }
         match event.r#type() {
             EventType::StepQueued => self.open(step, at_ms, Kind::Queued, WORKER.to_owned()),
             EventType::StepWaiting => self.open(step, at_ms, Kind::Waiting, TIME.to_owned()),
@@ -268,6 +283,10 @@ impl Try {
             EventType::StepLeased => self.open(step, at_ms, Kind::Running, words()),
             // The function goes on beside this child run.
             EventType::ChildRequested if event.journal.is_some() => return,
+            // The function is suspended for it.
+            EventType::ChildRequested if self.places.get(step).is_some_and(|place| self.rows[*place].is_suspended) => {
+                return self.row(step).bars.last_mut().into_iter().for_each(|bar| CHILDREN.clone_into(&mut bar.words));
+            }
             EventType::StepClosing => self.open(step, at_ms, Kind::Waiting, CHILDREN.to_owned()),
             EventType::ChildRequested | EventType::ChildCompensationRequested => {
                 self.open(step, at_ms, Kind::Running, format!("run {}", event.child_run_id));
@@ -319,7 +338,9 @@ impl Try {
             bar.words = text::brief(&format!("{}: {why}", bar.words), WORDS_MAX);
         }
         row.close(at_ms, kind);
+        row.resumed += u32::from(event.outcome == OutcomeKind::Continued);
         if event.journal.is_some() {
+            row.is_suspended = true;
             row.status = event.step_status();
             let words = match event.step_status() {
                 _ if !event.signal.is_empty() => SIGNAL,
@@ -346,12 +367,16 @@ impl Try {
         let row = self.row(step);
         row.close(at_ms, Kind::Stopped);
         (row.rollback, row.inside) = Default::default();
+        if kind == Kind::Running && std::mem::take(&mut row.is_suspended) {
+            row.resumed += 1;
+        }
         row.bars.push(Bar { from_ms: at_ms, to_ms: None, kind, words });
     }
 
     fn close_all(&mut self, at_ms: i64) {
         for row in self.rows.iter_mut().filter(|row| row.bars.last().is_some_and(|bar| bar.to_ms.is_none())) {
             row.end(at_ms, StepStatus::Cancelled, String::new());
+            row.calls.close(at_ms);
         }
     }
 }
