@@ -1974,7 +1974,11 @@ type ApprovalState struct {
 	// What was decided so far.
 	Decisions []*Decision `protobuf:"bytes,4,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	// The description of the step. Once the step has begun, it has the values of its expressions, if the caller may approve or may see the values of runs.
-	Description   string `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
+	Description string `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
+	// The JSON Schema of the values that the step asks for, as JSON text. Empty if it asks for none.
+	InputSchema string `protobuf:"bytes,6,opt,name=input_schema,json=inputSchema,proto3" json:"input_schema,omitempty"`
+	// The values that the first approver has given, as JSON text. Empty before that, and for callers who may neither approve nor see the values of runs.
+	Values        string `protobuf:"bytes,7,opt,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2040,6 +2044,20 @@ func (x *ApprovalState) GetDecisions() []*Decision {
 func (x *ApprovalState) GetDescription() string {
 	if x != nil {
 		return x.Description
+	}
+	return ""
+}
+
+func (x *ApprovalState) GetInputSchema() string {
+	if x != nil {
+		return x.InputSchema
+	}
+	return ""
+}
+
+func (x *ApprovalState) GetValues() string {
+	if x != nil {
+		return x.Values
 	}
 	return ""
 }
@@ -2378,13 +2396,15 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"\astarted\x18\x02 \x01(\rR\astarted\x12\x1c\n" +
 	"\tsucceeded\x18\x03 \x01(\rR\tsucceeded\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\rR\x06failed\x12\x14\n" +
-	"\x05phase\x18\x05 \x01(\tR\x05phase\"\xc7\x01\n" +
+	"\x05phase\x18\x05 \x01(\tR\x05phase\"\x82\x02\n" +
 	"\rApprovalState\x12\x1c\n" +
 	"\tapprovers\x18\x01 \x03(\tR\tapprovers\x12\x1a\n" +
 	"\brequired\x18\x02 \x01(\rR\brequired\x12'\n" +
 	"\x0fexclude_starter\x18\x03 \x01(\bR\x0eexcludeStarter\x121\n" +
 	"\tdecisions\x18\x04 \x03(\v2\x13.quorus.v1.DecisionR\tdecisions\x12 \n" +
-	"\vdescription\x18\x05 \x01(\tR\vdescription\"\x86\x01\n" +
+	"\vdescription\x18\x05 \x01(\tR\vdescription\x12!\n" +
+	"\finput_schema\x18\x06 \x01(\tR\vinputSchema\x12\x16\n" +
+	"\x06values\x18\a \x01(\tR\x06values\"\x86\x01\n" +
 	"\n" +
 	"ChildState\x12\x15\n" +
 	"\x06run_id\x18\x01 \x01(\tR\x05runId\x12\x17\n" +

@@ -391,7 +391,9 @@ type ApproveStepRequest struct {
 	// Who decides. Its roles are compared with the step's approvers.
 	Principal *Principal `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
 	// See the service.
-	RequestId     string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The values that the step's `input_schema` asks for, as a JSON object. The first approver gives them. Later ones leave them out, or repeat them.
+	Values        *Payload `protobuf:"bytes,8,opt,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -473,6 +475,13 @@ func (x *ApproveStepRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *ApproveStepRequest) GetValues() *Payload {
+	if x != nil {
+		return x.Values
+	}
+	return nil
 }
 
 // ApproveStepResponse is the answer of LifecycleService.ApproveStep.
@@ -2486,7 +2495,7 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"\x03run\x18\x01 \x01(\v2\x0e.quorus.v1.RunR\x03run\x12\x1a\n" +
 	"\bexisting\x18\x02 \x01(\bR\bexisting\x126\n" +
 	"\bwarnings\x18\n" +
-	" \x03(\v2\x1a.quorus.v1.PolicyViolationR\bwarnings\"\xe0\x01\n" +
+	" \x03(\v2\x1a.quorus.v1.PolicyViolationR\bwarnings\"\x8c\x02\n" +
 	"\x12ApproveStepRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x15\n" +
 	"\x06run_id\x18\x02 \x01(\tR\x05runId\x12\x12\n" +
@@ -2495,7 +2504,8 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x122\n" +
 	"\tprincipal\x18\x06 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tR\trequestId\"7\n" +
+	"request_id\x18\a \x01(\tR\trequestId\x12*\n" +
+	"\x06values\x18\b \x01(\v2\x12.quorus.v1.PayloadR\x06values\"7\n" +
 	"\x13ApproveStepResponse\x12 \n" +
 	"\x03run\x18\x01 \x01(\v2\x0e.quorus.v1.RunR\x03run\"\x84\x01\n" +
 	"\x14ListApprovalsRequest\x12\x1c\n" +
@@ -2749,69 +2759,70 @@ var file_quorus_v1_lifecycle_proto_depIdxs = []int32{
 	34, // 5: quorus.v1.SignalWithStartRunResponse.run:type_name -> quorus.v1.Run
 	36, // 6: quorus.v1.SignalWithStartRunResponse.warnings:type_name -> quorus.v1.PolicyViolation
 	33, // 7: quorus.v1.ApproveStepRequest.principal:type_name -> quorus.v1.Principal
-	34, // 8: quorus.v1.ApproveStepResponse.run:type_name -> quorus.v1.Run
-	9,  // 9: quorus.v1.ListApprovalsResponse.approvals:type_name -> quorus.v1.PendingApproval
-	33, // 10: quorus.v1.PendingApproval.started_by:type_name -> quorus.v1.Principal
-	37, // 11: quorus.v1.PendingApproval.step:type_name -> quorus.v1.StepState
-	33, // 12: quorus.v1.PauseRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 13: quorus.v1.PauseRunResponse.run:type_name -> quorus.v1.Run
-	33, // 14: quorus.v1.ResumeRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 15: quorus.v1.ResumeRunResponse.run:type_name -> quorus.v1.Run
-	33, // 16: quorus.v1.RetryRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 17: quorus.v1.RetryRunResponse.run:type_name -> quorus.v1.Run
-	33, // 18: quorus.v1.RestartRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 19: quorus.v1.RestartRunResponse.run:type_name -> quorus.v1.Run
-	32, // 20: quorus.v1.SkipStepRequest.output:type_name -> quorus.v1.Payload
-	33, // 21: quorus.v1.SkipStepRequest.principal:type_name -> quorus.v1.Principal
-	34, // 22: quorus.v1.SkipStepResponse.run:type_name -> quorus.v1.Run
-	33, // 23: quorus.v1.CompensateRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 24: quorus.v1.CompensateRunResponse.run:type_name -> quorus.v1.Run
-	33, // 25: quorus.v1.MigrateRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 26: quorus.v1.MigrateRunResponse.run:type_name -> quorus.v1.Run
-	33, // 27: quorus.v1.AnnotateRunRequest.principal:type_name -> quorus.v1.Principal
-	34, // 28: quorus.v1.AnnotateRunResponse.run:type_name -> quorus.v1.Run
-	34, // 29: quorus.v1.ExplainRunResponse.run:type_name -> quorus.v1.Run
-	31, // 30: quorus.v1.ExplainRunResponse.waiting:type_name -> quorus.v1.WaitingReason
-	28, // 31: quorus.v1.ExplainRunResponse.run_reason_parts:type_name -> quorus.v1.RunReason
-	30, // 32: quorus.v1.ExplainRunResponse.last_lines:type_name -> quorus.v1.LastLines
-	38, // 33: quorus.v1.ExplainRunResponse.baseline:type_name -> quorus.v1.Baseline
-	39, // 34: quorus.v1.ExplainRunResponse.precedents:type_name -> quorus.v1.Precedents
-	29, // 35: quorus.v1.ExplainRunResponse.possible_repairs:type_name -> quorus.v1.PossibleRepairs
-	0,  // 36: quorus.v1.RunReason.kind:type_name -> quorus.v1.RunReasonKind
-	40, // 37: quorus.v1.WaitingReason.status:type_name -> quorus.v1.StepStatus
-	41, // 38: quorus.v1.WaitingReason.since:type_name -> google.protobuf.Timestamp
-	41, // 39: quorus.v1.WaitingReason.until:type_name -> google.protobuf.Timestamp
-	1,  // 40: quorus.v1.LifecycleService.SignalRun:input_type -> quorus.v1.SignalRunRequest
-	3,  // 41: quorus.v1.LifecycleService.SignalWithStartRun:input_type -> quorus.v1.SignalWithStartRunRequest
-	5,  // 42: quorus.v1.LifecycleService.ApproveStep:input_type -> quorus.v1.ApproveStepRequest
-	7,  // 43: quorus.v1.LifecycleService.ListApprovals:input_type -> quorus.v1.ListApprovalsRequest
-	10, // 44: quorus.v1.LifecycleService.PauseRun:input_type -> quorus.v1.PauseRunRequest
-	12, // 45: quorus.v1.LifecycleService.ResumeRun:input_type -> quorus.v1.ResumeRunRequest
-	14, // 46: quorus.v1.LifecycleService.RetryRun:input_type -> quorus.v1.RetryRunRequest
-	16, // 47: quorus.v1.LifecycleService.RestartRun:input_type -> quorus.v1.RestartRunRequest
-	18, // 48: quorus.v1.LifecycleService.SkipStep:input_type -> quorus.v1.SkipStepRequest
-	20, // 49: quorus.v1.LifecycleService.CompensateRun:input_type -> quorus.v1.CompensateRunRequest
-	22, // 50: quorus.v1.LifecycleService.MigrateRun:input_type -> quorus.v1.MigrateRunRequest
-	24, // 51: quorus.v1.LifecycleService.AnnotateRun:input_type -> quorus.v1.AnnotateRunRequest
-	26, // 52: quorus.v1.LifecycleService.ExplainRun:input_type -> quorus.v1.ExplainRunRequest
-	2,  // 53: quorus.v1.LifecycleService.SignalRun:output_type -> quorus.v1.SignalRunResponse
-	4,  // 54: quorus.v1.LifecycleService.SignalWithStartRun:output_type -> quorus.v1.SignalWithStartRunResponse
-	6,  // 55: quorus.v1.LifecycleService.ApproveStep:output_type -> quorus.v1.ApproveStepResponse
-	8,  // 56: quorus.v1.LifecycleService.ListApprovals:output_type -> quorus.v1.ListApprovalsResponse
-	11, // 57: quorus.v1.LifecycleService.PauseRun:output_type -> quorus.v1.PauseRunResponse
-	13, // 58: quorus.v1.LifecycleService.ResumeRun:output_type -> quorus.v1.ResumeRunResponse
-	15, // 59: quorus.v1.LifecycleService.RetryRun:output_type -> quorus.v1.RetryRunResponse
-	17, // 60: quorus.v1.LifecycleService.RestartRun:output_type -> quorus.v1.RestartRunResponse
-	19, // 61: quorus.v1.LifecycleService.SkipStep:output_type -> quorus.v1.SkipStepResponse
-	21, // 62: quorus.v1.LifecycleService.CompensateRun:output_type -> quorus.v1.CompensateRunResponse
-	23, // 63: quorus.v1.LifecycleService.MigrateRun:output_type -> quorus.v1.MigrateRunResponse
-	25, // 64: quorus.v1.LifecycleService.AnnotateRun:output_type -> quorus.v1.AnnotateRunResponse
-	27, // 65: quorus.v1.LifecycleService.ExplainRun:output_type -> quorus.v1.ExplainRunResponse
-	53, // [53:66] is the sub-list for method output_type
-	40, // [40:53] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	32, // 8: quorus.v1.ApproveStepRequest.values:type_name -> quorus.v1.Payload
+	34, // 9: quorus.v1.ApproveStepResponse.run:type_name -> quorus.v1.Run
+	9,  // 10: quorus.v1.ListApprovalsResponse.approvals:type_name -> quorus.v1.PendingApproval
+	33, // 11: quorus.v1.PendingApproval.started_by:type_name -> quorus.v1.Principal
+	37, // 12: quorus.v1.PendingApproval.step:type_name -> quorus.v1.StepState
+	33, // 13: quorus.v1.PauseRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 14: quorus.v1.PauseRunResponse.run:type_name -> quorus.v1.Run
+	33, // 15: quorus.v1.ResumeRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 16: quorus.v1.ResumeRunResponse.run:type_name -> quorus.v1.Run
+	33, // 17: quorus.v1.RetryRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 18: quorus.v1.RetryRunResponse.run:type_name -> quorus.v1.Run
+	33, // 19: quorus.v1.RestartRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 20: quorus.v1.RestartRunResponse.run:type_name -> quorus.v1.Run
+	32, // 21: quorus.v1.SkipStepRequest.output:type_name -> quorus.v1.Payload
+	33, // 22: quorus.v1.SkipStepRequest.principal:type_name -> quorus.v1.Principal
+	34, // 23: quorus.v1.SkipStepResponse.run:type_name -> quorus.v1.Run
+	33, // 24: quorus.v1.CompensateRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 25: quorus.v1.CompensateRunResponse.run:type_name -> quorus.v1.Run
+	33, // 26: quorus.v1.MigrateRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 27: quorus.v1.MigrateRunResponse.run:type_name -> quorus.v1.Run
+	33, // 28: quorus.v1.AnnotateRunRequest.principal:type_name -> quorus.v1.Principal
+	34, // 29: quorus.v1.AnnotateRunResponse.run:type_name -> quorus.v1.Run
+	34, // 30: quorus.v1.ExplainRunResponse.run:type_name -> quorus.v1.Run
+	31, // 31: quorus.v1.ExplainRunResponse.waiting:type_name -> quorus.v1.WaitingReason
+	28, // 32: quorus.v1.ExplainRunResponse.run_reason_parts:type_name -> quorus.v1.RunReason
+	30, // 33: quorus.v1.ExplainRunResponse.last_lines:type_name -> quorus.v1.LastLines
+	38, // 34: quorus.v1.ExplainRunResponse.baseline:type_name -> quorus.v1.Baseline
+	39, // 35: quorus.v1.ExplainRunResponse.precedents:type_name -> quorus.v1.Precedents
+	29, // 36: quorus.v1.ExplainRunResponse.possible_repairs:type_name -> quorus.v1.PossibleRepairs
+	0,  // 37: quorus.v1.RunReason.kind:type_name -> quorus.v1.RunReasonKind
+	40, // 38: quorus.v1.WaitingReason.status:type_name -> quorus.v1.StepStatus
+	41, // 39: quorus.v1.WaitingReason.since:type_name -> google.protobuf.Timestamp
+	41, // 40: quorus.v1.WaitingReason.until:type_name -> google.protobuf.Timestamp
+	1,  // 41: quorus.v1.LifecycleService.SignalRun:input_type -> quorus.v1.SignalRunRequest
+	3,  // 42: quorus.v1.LifecycleService.SignalWithStartRun:input_type -> quorus.v1.SignalWithStartRunRequest
+	5,  // 43: quorus.v1.LifecycleService.ApproveStep:input_type -> quorus.v1.ApproveStepRequest
+	7,  // 44: quorus.v1.LifecycleService.ListApprovals:input_type -> quorus.v1.ListApprovalsRequest
+	10, // 45: quorus.v1.LifecycleService.PauseRun:input_type -> quorus.v1.PauseRunRequest
+	12, // 46: quorus.v1.LifecycleService.ResumeRun:input_type -> quorus.v1.ResumeRunRequest
+	14, // 47: quorus.v1.LifecycleService.RetryRun:input_type -> quorus.v1.RetryRunRequest
+	16, // 48: quorus.v1.LifecycleService.RestartRun:input_type -> quorus.v1.RestartRunRequest
+	18, // 49: quorus.v1.LifecycleService.SkipStep:input_type -> quorus.v1.SkipStepRequest
+	20, // 50: quorus.v1.LifecycleService.CompensateRun:input_type -> quorus.v1.CompensateRunRequest
+	22, // 51: quorus.v1.LifecycleService.MigrateRun:input_type -> quorus.v1.MigrateRunRequest
+	24, // 52: quorus.v1.LifecycleService.AnnotateRun:input_type -> quorus.v1.AnnotateRunRequest
+	26, // 53: quorus.v1.LifecycleService.ExplainRun:input_type -> quorus.v1.ExplainRunRequest
+	2,  // 54: quorus.v1.LifecycleService.SignalRun:output_type -> quorus.v1.SignalRunResponse
+	4,  // 55: quorus.v1.LifecycleService.SignalWithStartRun:output_type -> quorus.v1.SignalWithStartRunResponse
+	6,  // 56: quorus.v1.LifecycleService.ApproveStep:output_type -> quorus.v1.ApproveStepResponse
+	8,  // 57: quorus.v1.LifecycleService.ListApprovals:output_type -> quorus.v1.ListApprovalsResponse
+	11, // 58: quorus.v1.LifecycleService.PauseRun:output_type -> quorus.v1.PauseRunResponse
+	13, // 59: quorus.v1.LifecycleService.ResumeRun:output_type -> quorus.v1.ResumeRunResponse
+	15, // 60: quorus.v1.LifecycleService.RetryRun:output_type -> quorus.v1.RetryRunResponse
+	17, // 61: quorus.v1.LifecycleService.RestartRun:output_type -> quorus.v1.RestartRunResponse
+	19, // 62: quorus.v1.LifecycleService.SkipStep:output_type -> quorus.v1.SkipStepResponse
+	21, // 63: quorus.v1.LifecycleService.CompensateRun:output_type -> quorus.v1.CompensateRunResponse
+	23, // 64: quorus.v1.LifecycleService.MigrateRun:output_type -> quorus.v1.MigrateRunResponse
+	25, // 65: quorus.v1.LifecycleService.AnnotateRun:output_type -> quorus.v1.AnnotateRunResponse
+	27, // 66: quorus.v1.LifecycleService.ExplainRun:output_type -> quorus.v1.ExplainRunResponse
+	54, // [54:67] is the sub-list for method output_type
+	41, // [41:54] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_lifecycle_proto_init() }

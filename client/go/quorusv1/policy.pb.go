@@ -229,8 +229,10 @@ type PolicySpec struct {
 	Except []*PolicyException `protobuf:"bytes,6,rep,name=except,proto3" json:"except,omitempty"`
 	// True if an enforced policy at `step` also denies compensations. Their run then needs attention. Default: their violations are only recorded. Since format 5.
 	DenyCompensations bool `protobuf:"varint,7,opt,name=deny_compensations,json=denyCompensations,proto3" json:"deny_compensations,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// True if an enforced policy at `step` also judges each attempt. It then stops tasks that were queued before it was applied, and retries. Default: a step is judged once. Since format 6.
+	EachAttempt   bool `protobuf:"varint,8,opt,name=each_attempt,json=eachAttempt,proto3" json:"each_attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PolicySpec) Reset() {
@@ -308,6 +310,13 @@ func (x *PolicySpec) GetExcept() []*PolicyException {
 func (x *PolicySpec) GetDenyCompensations() bool {
 	if x != nil {
 		return x.DenyCompensations
+	}
+	return false
+}
+
+func (x *PolicySpec) GetEachAttempt() bool {
+	if x != nil {
+		return x.EachAttempt
 	}
 	return false
 }
@@ -1053,7 +1062,7 @@ const file_quorus_v1_policy_proto_rawDesc = "" +
 	"apiVersion\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12/\n" +
 	"\bmetadata\x18\x03 \x01(\v2\x13.quorus.v1.MetadataR\bmetadata\x12)\n" +
-	"\x04spec\x18\x04 \x01(\v2\x15.quorus.v1.PolicySpecR\x04spec\"\x8c\x02\n" +
+	"\x04spec\x18\x04 \x01(\v2\x15.quorus.v1.PolicySpecR\x04spec\"\xaf\x02\n" +
 	"\n" +
 	"PolicySpec\x12&\n" +
 	"\x02at\x18\x01 \x01(\x0e2\x16.quorus.v1.PolicyPointR\x02at\x12\x14\n" +
@@ -1062,7 +1071,8 @@ const file_quorus_v1_policy_proto_rawDesc = "" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12)\n" +
 	"\x04mode\x18\x05 \x01(\x0e2\x15.quorus.v1.PolicyModeR\x04mode\x122\n" +
 	"\x06except\x18\x06 \x03(\v2\x1a.quorus.v1.PolicyExceptionR\x06except\x12-\n" +
-	"\x12deny_compensations\x18\a \x01(\bR\x11denyCompensations\"S\n" +
+	"\x12deny_compensations\x18\a \x01(\bR\x11denyCompensations\x12!\n" +
+	"\feach_attempt\x18\b \x01(\bR\veachAttempt\"S\n" +
 	"\x0fPolicyException\x12\x12\n" +
 	"\x04when\x18\x01 \x01(\tR\x04when\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x16\n" +

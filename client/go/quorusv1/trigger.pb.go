@@ -335,7 +335,9 @@ type RunEnds struct {
 	// Workflows of the same namespace. Each end of one of their runs is an event. Required.
 	Workflows []string `protobuf:"bytes,1,rep,name=workflows,proto3" json:"workflows,omitempty"`
 	// The statuses that count: `succeeded`, `failed`, `cancelled` or `terminated`. Default: succeeded.
-	Status        []RunStatus `protobuf:"varint,2,rep,packed,name=status,proto3,enum=quorus.v1.RunStatus" json:"status,omitempty"`
+	Status []RunStatus `protobuf:"varint,2,rep,packed,name=status,proto3,enum=quorus.v1.RunStatus" json:"status,omitempty"`
+	// True if a run that is repaired and ends with the same status again has another event. Default: a run has one event for each status. Since format 6.
+	EachEnd       bool `protobuf:"varint,3,opt,name=each_end,json=eachEnd,proto3" json:"each_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -382,6 +384,13 @@ func (x *RunEnds) GetStatus() []RunStatus {
 		return x.Status
 	}
 	return nil
+}
+
+func (x *RunEnds) GetEachEnd() bool {
+	if x != nil {
+		return x.EachEnd
+	}
+	return false
 }
 
 // Poll fetches events by running a workflow again and again. Its input is `{cursor, ...}`, and its output is `{events, cursor, more}`.
@@ -929,7 +938,7 @@ func (x *TriggerState) GetFailure() *TriggerFailure {
 // PollState says how far the polls of a trigger have come.
 type PollState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The cursor that the next poll gets, as JSON. Empty if there is none.
+	// The cursor that the next poll gets, as JSON. Empty if there is none. The text "[redacted]" for callers who may not see the data of runs.
 	Cursor string `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// How many polls have ended.
 	Polls uint64 `protobuf:"varint,2,opt,name=polls,proto3" json:"polls,omitempty"`
@@ -2053,10 +2062,11 @@ const file_quorus_v1_trigger_proto_rawDesc = "" +
 	"\x05start\x18\x06 \x01(\v2\x13.quorus.v1.EventRunR\x05start\x12.\n" +
 	"\x06signal\x18\a \x01(\v2\x16.quorus.v1.EventSignalR\x06signal\x12(\n" +
 	"\x05after\x18\b \x01(\v2\x12.quorus.v1.RunEndsR\x05after\x12#\n" +
-	"\x04poll\x18\t \x01(\v2\x0f.quorus.v1.PollR\x04poll\"U\n" +
+	"\x04poll\x18\t \x01(\v2\x0f.quorus.v1.PollR\x04poll\"p\n" +
 	"\aRunEnds\x12\x1c\n" +
 	"\tworkflows\x18\x01 \x03(\tR\tworkflows\x12,\n" +
-	"\x06status\x18\x02 \x03(\x0e2\x14.quorus.v1.RunStatusR\x06status\"\xed\x01\n" +
+	"\x06status\x18\x02 \x03(\x0e2\x14.quorus.v1.RunStatusR\x06status\x12\x19\n" +
+	"\beach_end\x18\x03 \x01(\bR\aeachEnd\"\xed\x01\n" +
 	"\x04Poll\x12\x1a\n" +
 	"\bworkflow\x18\x01 \x01(\tR\bworkflow\x12/\n" +
 	"\x05every\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05every\x12*\n" +

@@ -854,7 +854,7 @@ type WorkflowSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The longest time that a run may take, without its compensations: these have `compensation_timeout`. Default: no limit.
 	Timeout *durationpb.Duration `protobuf:"bytes,1,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// The steps. Their order in the list only affects how they are shown: `needs` determines which step waits for which.
+	// The steps. Unless the workflow is `sequential`, all begin at once, and only `needs` makes a step wait.
 	Steps []*Step `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
 	// The output of the run. Default: none.
 	Output *Template `protobuf:"bytes,3,opt,name=output,proto3" json:"output,omitempty"`
@@ -887,7 +887,9 @@ type WorkflowSpec struct {
 	// What becomes of the other steps when a step fails and nothing handles that. Default: cancel. Since format 5.
 	OnStepFailure OnStepFailure `protobuf:"varint,25,opt,name=on_step_failure,json=onStepFailure,proto3,enum=quorus.v1.OnStepFailure" json:"on_step_failure,omitempty"`
 	// Values that runs are found by, such as `customer: ${input.customer}`. One that reads steps is set when these have ended. At most 16. Since format 5.
-	Search        map[string]string `protobuf:"bytes,26,rep,name=search,proto3" json:"search,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Search map[string]string `protobuf:"bytes,26,rep,name=search,proto3" json:"search,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// True if each step waits for the one before it, in all lists of steps. False says that steps without `needs` are meant to run at the same time. Since format 6.
+	Sequential    *bool `protobuf:"varint,27,opt,name=sequential,proto3,oneof" json:"sequential,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1048,6 +1050,13 @@ func (x *WorkflowSpec) GetSearch() map[string]string {
 	return nil
 }
 
+func (x *WorkflowSpec) GetSequential() bool {
+	if x != nil && x.Sequential != nil {
+		return *x.Sequential
+	}
+	return false
+}
+
 // TemplateSpec has steps that workflows use by name.
 type TemplateSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1060,7 +1069,9 @@ type TemplateSpec struct {
 	// Other namespaces that may read and use the template, or `*` for all. Default: only callers who may read its own namespace can use it.
 	SharedWith []string `protobuf:"bytes,4,rep,name=shared_with,json=sharedWith,proto3" json:"shared_with,omitempty"`
 	// Set by `apply` in a workflow's copy of a shared template: its namespace and name.
-	CopiedFrom    string `protobuf:"bytes,5,opt,name=copied_from,json=copiedFrom,proto3" json:"copied_from,omitempty"`
+	CopiedFrom string `protobuf:"bytes,5,opt,name=copied_from,json=copiedFrom,proto3" json:"copied_from,omitempty"`
+	// Like `sequential` of a workflow, which does not apply in templates. Since format 6.
+	Sequential    *bool `protobuf:"varint,6,opt,name=sequential,proto3,oneof" json:"sequential,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1130,6 +1141,13 @@ func (x *TemplateSpec) GetCopiedFrom() string {
 	return ""
 }
 
+func (x *TemplateSpec) GetSequential() bool {
+	if x != nil && x.Sequential != nil {
+		return *x.Sequential
+	}
+	return false
+}
+
 // StepDefaults has settings for the steps and compensations of a workflow, also for those in containers. What a step sets itself comes first.
 type StepDefaults struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1152,7 +1170,9 @@ type StepDefaults struct {
 	// Allows addresses of private networks in each `http` step, query of a gate or guard, and sink of an `emit`. A step can't turn this off.
 	AllowPrivate bool `protobuf:"varint,9,opt,name=allow_private,json=allowPrivate,proto3" json:"allow_private,omitempty"`
 	// The `on_crash` of each `task` and `http`, except for steps with `read_only`. Since format 6.
-	OnCrash       OnCrash `protobuf:"varint,10,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
+	OnCrash OnCrash `protobuf:"varint,10,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
+	// The `errors` of each `task`, `http` and `emit`. They apply after a step's own. Since format 6.
+	Errors        []*ErrorRule `protobuf:"bytes,11,rep,name=errors,proto3" json:"errors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1255,6 +1275,13 @@ func (x *StepDefaults) GetOnCrash() OnCrash {
 		return x.OnCrash
 	}
 	return OnCrash_ON_CRASH_UNSPECIFIED
+}
+
+func (x *StepDefaults) GetErrors() []*ErrorRule {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
 }
 
 // Expect sets the time by which a run should be done. If several fields are set, the earliest time counts.
@@ -1613,6 +1640,8 @@ type Step struct {
 	ReadOnly bool `protobuf:"varint,70,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// In a template: the parameters of fields that take no text, by paths such as "retry.max_attempts". In YAML, write `${input.NAME}` in the field. Since format 5.
 	FromParameters map[string]string `protobuf:"bytes,71,rep,name=from_parameters,json=fromParameters,proto3" json:"from_parameters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Rules that name the failures of attempts, and say which are retried. The first that matches applies. Only for `task`, `http` and `emit`. Since format 6.
+	Errors []*ErrorRule `protobuf:"bytes,72,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The kind of the step. Exactly one is required.
 	//
 	// Types that are valid to be assigned to Kind:
@@ -1809,6 +1838,13 @@ func (x *Step) GetReadOnly() bool {
 func (x *Step) GetFromParameters() map[string]string {
 	if x != nil {
 		return x.FromParameters
+	}
+	return nil
+}
+
+func (x *Step) GetErrors() []*ErrorRule {
+	if x != nil {
+		return x.Errors
 	}
 	return nil
 }
@@ -2214,10 +2250,74 @@ func (x *ErrorMatch) GetTypes() []string {
 	return nil
 }
 
+// ErrorRule changes the failures that match it, before `retry` and `continue_on_error` look at them.
+type ErrorRule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A CEL expression over `error.type`, `error.message`, `error.details` and `constants`. It does not match if it reads a value that the failure lacks. Required.
+	If string `protobuf:"bytes,1,opt,name=if,proto3" json:"if,omitempty"`
+	// The new type of the failure. Default: its own.
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// True if the step's `retry` applies, false if the step fails at once. Default: as the failure says.
+	Retryable     *bool `protobuf:"varint,3,opt,name=retryable,proto3,oneof" json:"retryable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErrorRule) Reset() {
+	*x = ErrorRule{}
+	mi := &file_quorus_v1_workflow_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErrorRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErrorRule) ProtoMessage() {}
+
+func (x *ErrorRule) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_workflow_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErrorRule.ProtoReflect.Descriptor instead.
+func (*ErrorRule) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ErrorRule) GetIf() string {
+	if x != nil {
+		return x.If
+	}
+	return ""
+}
+
+func (x *ErrorRule) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *ErrorRule) GetRetryable() bool {
+	if x != nil && x.Retryable != nil {
+		return *x.Retryable
+	}
+	return false
+}
+
 // Compensation undoes a step. It runs after all steps of the scope have ended. Its expressions can read `self`: the input, the output and the last checkpoint of the step.
 type Compensation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The input of the task. Only for `task`.
+	// The input of the task, or the parameters of the template. Only for `task` and `use`.
 	With *Template `protobuf:"bytes,1,opt,name=with,proto3" json:"with,omitempty"`
 	// What to do when an attempt of the compensation fails.
 	Retry *RetryPolicy `protobuf:"bytes,2,opt,name=retry,proto3" json:"retry,omitempty"`
@@ -2237,6 +2337,8 @@ type Compensation struct {
 	Labels map[string]string `protobuf:"bytes,9,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Names of `Limit` resources that attempts count against.
 	Limits []string `protobuf:"bytes,10,rep,name=limits,proto3" json:"limits,omitempty"`
+	// As for a step. Since format 6.
+	Errors []*ErrorRule `protobuf:"bytes,11,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The kind of the compensation. Exactly one is required.
 	//
 	// Types that are valid to be assigned to Kind:
@@ -2245,6 +2347,8 @@ type Compensation struct {
 	//	*Compensation_Http
 	//	*Compensation_Gate
 	//	*Compensation_Emit
+	//	*Compensation_Use
+	//	*Compensation_Group
 	Kind          isCompensation_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2252,7 +2356,7 @@ type Compensation struct {
 
 func (x *Compensation) Reset() {
 	*x = Compensation{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[14]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2368,7 @@ func (x *Compensation) String() string {
 func (*Compensation) ProtoMessage() {}
 
 func (x *Compensation) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[14]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2381,7 @@ func (x *Compensation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compensation.ProtoReflect.Descriptor instead.
 func (*Compensation) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{14}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Compensation) GetWith() *Template {
@@ -2350,6 +2454,13 @@ func (x *Compensation) GetLimits() []string {
 	return nil
 }
 
+func (x *Compensation) GetErrors() []*ErrorRule {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
 func (x *Compensation) GetKind() isCompensation_Kind {
 	if x != nil {
 		return x.Kind
@@ -2393,6 +2504,24 @@ func (x *Compensation) GetEmit() *EmitStep {
 	return nil
 }
 
+func (x *Compensation) GetUse() *UseStep {
+	if x != nil {
+		if x, ok := x.Kind.(*Compensation_Use); ok {
+			return x.Use
+		}
+	}
+	return nil
+}
+
+func (x *Compensation) GetGroup() *GroupStep {
+	if x != nil {
+		if x, ok := x.Kind.(*Compensation_Group); ok {
+			return x.Group
+		}
+	}
+	return nil
+}
+
 type isCompensation_Kind interface {
 	isCompensation_Kind()
 }
@@ -2417,6 +2546,16 @@ type Compensation_Emit struct {
 	Emit *EmitStep `protobuf:"bytes,23,opt,name=emit,proto3,oneof"`
 }
 
+type Compensation_Use struct {
+	// Executes the steps of a template. `with` has its parameters. Since format 6.
+	Use *UseStep `protobuf:"bytes,24,opt,name=use,proto3,oneof"`
+}
+
+type Compensation_Group struct {
+	// Not for definitions: the steps of `use`, once they are copied from the template. Since format 6.
+	Group *GroupStep `protobuf:"bytes,25,opt,name=group,proto3,oneof"`
+}
+
 func (*Compensation_Task) isCompensation_Kind() {}
 
 func (*Compensation_Http) isCompensation_Kind() {}
@@ -2424,6 +2563,10 @@ func (*Compensation_Http) isCompensation_Kind() {}
 func (*Compensation_Gate) isCompensation_Kind() {}
 
 func (*Compensation_Emit) isCompensation_Kind() {}
+
+func (*Compensation_Use) isCompensation_Kind() {}
+
+func (*Compensation_Group) isCompensation_Kind() {}
 
 // TaskStep lets a worker execute a task.
 type TaskStep struct {
@@ -2452,7 +2595,7 @@ type TaskStep struct {
 
 func (x *TaskStep) Reset() {
 	*x = TaskStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[15]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +2607,7 @@ func (x *TaskStep) String() string {
 func (*TaskStep) ProtoMessage() {}
 
 func (x *TaskStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[15]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,7 +2620,7 @@ func (x *TaskStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStep.ProtoReflect.Descriptor instead.
 func (*TaskStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{15}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TaskStep) GetType() string {
@@ -2560,7 +2703,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[16]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2715,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[16]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2728,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{16}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Pool) GetQueue() string {
@@ -2633,7 +2776,7 @@ type WaitStep struct {
 
 func (x *WaitStep) Reset() {
 	*x = WaitStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[17]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2788,7 @@ func (x *WaitStep) String() string {
 func (*WaitStep) ProtoMessage() {}
 
 func (x *WaitStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[17]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2801,7 @@ func (x *WaitStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitStep.ProtoReflect.Descriptor instead.
 func (*WaitStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{17}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WaitStep) GetWhen() isWaitStep_When {
@@ -2745,7 +2888,7 @@ type HttpStep struct {
 	Query *Template `protobuf:"bytes,9,opt,name=query,proto3" json:"query,omitempty"`
 	// A mapping like `query`. It is sent as a form (`application/x-www-form-urlencoded`) in place of `body`. Since format 4.
 	Form *Template `protobuf:"bytes,10,opt,name=form,proto3" json:"form,omitempty"`
-	// How the body of the answer is read: a charset such as `windows-1252`, or `base64` for its bytes. Default: as the answer says. Since format 4.
+	// How the body of the answer is read: a charset such as `windows-1252`, `base64` for its bytes, or `json` whatever its `Content-Type` says (from format 6 on). Default: as the answer says. Since format 4.
 	AnswerEncoding string `protobuf:"bytes,11,opt,name=answer_encoding,json=answerEncoding,proto3" json:"answer_encoding,omitempty"`
 	// True if the output also has the headers of the answer that carry credentials, such as `set-cookie`. Everybody who may read the run sees them. Since format 4.
 	KeepCredentials bool `protobuf:"varint,12,opt,name=keep_credentials,json=keepCredentials,proto3" json:"keep_credentials,omitempty"`
@@ -2759,7 +2902,7 @@ type HttpStep struct {
 
 func (x *HttpStep) Reset() {
 	*x = HttpStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[18]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2771,7 +2914,7 @@ func (x *HttpStep) String() string {
 func (*HttpStep) ProtoMessage() {}
 
 func (x *HttpStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[18]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2784,7 +2927,7 @@ func (x *HttpStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpStep.ProtoReflect.Descriptor instead.
 func (*HttpStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{18}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HttpStep) GetMethod() string {
@@ -2902,7 +3045,7 @@ type HttpAuth struct {
 
 func (x *HttpAuth) Reset() {
 	*x = HttpAuth{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[19]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2914,7 +3057,7 @@ func (x *HttpAuth) String() string {
 func (*HttpAuth) ProtoMessage() {}
 
 func (x *HttpAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[19]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2927,7 +3070,7 @@ func (x *HttpAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpAuth.ProtoReflect.Descriptor instead.
 func (*HttpAuth) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{19}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *HttpAuth) GetMethod() isHttpAuth_Method {
@@ -3002,7 +3145,7 @@ type BasicAuth struct {
 
 func (x *BasicAuth) Reset() {
 	*x = BasicAuth{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[20]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3157,7 @@ func (x *BasicAuth) String() string {
 func (*BasicAuth) ProtoMessage() {}
 
 func (x *BasicAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[20]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3170,7 @@ func (x *BasicAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BasicAuth.ProtoReflect.Descriptor instead.
 func (*BasicAuth) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{20}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BasicAuth) GetUser() string {
@@ -3051,7 +3194,7 @@ type ClientCredentials struct {
 	TokenUrl string `protobuf:"bytes,1,opt,name=token_url,json=tokenUrl,proto3" json:"token_url,omitempty"`
 	// The id of the client. Required.
 	ClientId string `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	// The secret of the client. Required.
+	// The secret of the client. Either this or `private_key` is required.
 	ClientSecret string `protobuf:"bytes,3,opt,name=client_secret,json=clientSecret,proto3" json:"client_secret,omitempty"`
 	// The scopes to ask for.
 	Scopes []string `protobuf:"bytes,4,rep,name=scopes,proto3" json:"scopes,omitempty"`
@@ -3059,13 +3202,21 @@ type ClientCredentials struct {
 	Parameters map[string]string `protobuf:"bytes,5,rep,name=parameters,proto3" json:"parameters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// True to send id and secret as fields of the request. Default: as Basic authentication.
 	CredentialsInBody bool `protobuf:"varint,6,opt,name=credentials_in_body,json=credentialsInBody,proto3" json:"credentials_in_body,omitempty"`
+	// An RSA key in PEM. The client then logs in with a signed assertion (`private_key_jwt`). Since format 6.
+	PrivateKey string `protobuf:"bytes,7,opt,name=private_key,json=privateKey,proto3" json:"private_key,omitempty"`
+	// The certificate of `private_key` in PEM, for servers that find the key by its thumbprint, such as Entra. Since format 6.
+	Certificate string `protobuf:"bytes,8,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	// The id of `private_key` at the server (`kid`). Since format 6.
+	KeyId string `protobuf:"bytes,9,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	// The audience of the assertion. Default: `token_url`. Some servers need the address of their issuer. Since format 6.
+	AssertionAudience string `protobuf:"bytes,10,opt,name=assertion_audience,json=assertionAudience,proto3" json:"assertion_audience,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ClientCredentials) Reset() {
 	*x = ClientCredentials{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[21]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3077,7 +3228,7 @@ func (x *ClientCredentials) String() string {
 func (*ClientCredentials) ProtoMessage() {}
 
 func (x *ClientCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[21]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3090,7 +3241,7 @@ func (x *ClientCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCredentials.ProtoReflect.Descriptor instead.
 func (*ClientCredentials) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{21}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ClientCredentials) GetTokenUrl() string {
@@ -3135,6 +3286,34 @@ func (x *ClientCredentials) GetCredentialsInBody() bool {
 	return false
 }
 
+func (x *ClientCredentials) GetPrivateKey() string {
+	if x != nil {
+		return x.PrivateKey
+	}
+	return ""
+}
+
+func (x *ClientCredentials) GetCertificate() string {
+	if x != nil {
+		return x.Certificate
+	}
+	return ""
+}
+
+func (x *ClientCredentials) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *ClientCredentials) GetAssertionAudience() string {
+	if x != nil {
+		return x.AssertionAudience
+	}
+	return ""
+}
+
 // AwsAuth signs a request with AWS Signature Version 4.
 type AwsAuth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3142,19 +3321,21 @@ type AwsAuth struct {
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	// The region, such as `eu-central-1`. Required.
 	Region string `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
-	// The id of the access key. Required.
+	// The id of the access key. Required, unless a role is assumed with a web identity.
 	KeyId string `protobuf:"bytes,3,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
-	// The secret access key. Required.
+	// The secret access key. Required with `key_id`.
 	SecretKey string `protobuf:"bytes,4,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
 	// The session token of temporary credentials.
-	SessionToken  string `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	SessionToken string `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	// A role whose temporary credentials sign the request. Since format 6.
+	AssumeRole    *AwsRole `protobuf:"bytes,6,opt,name=assume_role,json=assumeRole,proto3" json:"assume_role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AwsAuth) Reset() {
 	*x = AwsAuth{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[22]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3347,7 @@ func (x *AwsAuth) String() string {
 func (*AwsAuth) ProtoMessage() {}
 
 func (x *AwsAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[22]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3360,7 @@ func (x *AwsAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwsAuth.ProtoReflect.Descriptor instead.
 func (*AwsAuth) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{22}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AwsAuth) GetService() string {
@@ -3217,6 +3398,95 @@ func (x *AwsAuth) GetSessionToken() string {
 	return ""
 }
 
+func (x *AwsAuth) GetAssumeRole() *AwsRole {
+	if x != nil {
+		return x.AssumeRole
+	}
+	return nil
+}
+
+// AwsRole lets the node fetch the credentials of a role from AWS STS. They stay in the memory of the node.
+type AwsRole struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ARN of the role. Required.
+	Arn string `protobuf:"bytes,1,opt,name=arn,proto3" json:"arn,omitempty"`
+	// The name of the session, which CloudTrail shows. Default: "quorus".
+	SessionName string `protobuf:"bytes,2,opt,name=session_name,json=sessionName,proto3" json:"session_name,omitempty"`
+	// The external id that the role's trust policy demands.
+	ExternalId string `protobuf:"bytes,3,opt,name=external_id,json=externalId,proto3" json:"external_id,omitempty"`
+	// An OIDC token that the role trusts, in place of an access key.
+	WebIdentityToken string `protobuf:"bytes,4,opt,name=web_identity_token,json=webIdentityToken,proto3" json:"web_identity_token,omitempty"`
+	// The address of STS. Default: that of the region, such as `https://sts.eu-central-1.amazonaws.com`.
+	StsUrl        string `protobuf:"bytes,5,opt,name=sts_url,json=stsUrl,proto3" json:"sts_url,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwsRole) Reset() {
+	*x = AwsRole{}
+	mi := &file_quorus_v1_workflow_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwsRole) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwsRole) ProtoMessage() {}
+
+func (x *AwsRole) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_workflow_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwsRole.ProtoReflect.Descriptor instead.
+func (*AwsRole) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *AwsRole) GetArn() string {
+	if x != nil {
+		return x.Arn
+	}
+	return ""
+}
+
+func (x *AwsRole) GetSessionName() string {
+	if x != nil {
+		return x.SessionName
+	}
+	return ""
+}
+
+func (x *AwsRole) GetExternalId() string {
+	if x != nil {
+		return x.ExternalId
+	}
+	return ""
+}
+
+func (x *AwsRole) GetWebIdentityToken() string {
+	if x != nil {
+		return x.WebIdentityToken
+	}
+	return ""
+}
+
+func (x *AwsRole) GetStsUrl() string {
+	if x != nil {
+		return x.StsUrl
+	}
+	return ""
+}
+
 // SignalStep waits for a named signal.
 type SignalStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3232,7 +3502,7 @@ type SignalStep struct {
 
 func (x *SignalStep) Reset() {
 	*x = SignalStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[23]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3514,7 @@ func (x *SignalStep) String() string {
 func (*SignalStep) ProtoMessage() {}
 
 func (x *SignalStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[23]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3527,7 @@ func (x *SignalStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalStep.ProtoReflect.Descriptor instead.
 func (*SignalStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{23}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SignalStep) GetName() string {
@@ -3290,13 +3560,15 @@ type ApprovalStep struct {
 	Required uint32 `protobuf:"varint,2,opt,name=required,proto3" json:"required,omitempty"`
 	// True if the person who started the run can't approve. For a child run, this is the starter of the first parent.
 	ExcludeStarter bool `protobuf:"varint,3,opt,name=exclude_starter,json=excludeStarter,proto3" json:"exclude_starter,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// JSON Schema of the values that the first approver gives: an object with `properties`. The output has them in `values`. Since format 6.
+	InputSchema   *JsonValue `protobuf:"bytes,4,opt,name=input_schema,json=inputSchema,proto3" json:"input_schema,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApprovalStep) Reset() {
 	*x = ApprovalStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[24]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3308,7 +3580,7 @@ func (x *ApprovalStep) String() string {
 func (*ApprovalStep) ProtoMessage() {}
 
 func (x *ApprovalStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[24]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3321,7 +3593,7 @@ func (x *ApprovalStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApprovalStep.ProtoReflect.Descriptor instead.
 func (*ApprovalStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{24}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ApprovalStep) GetApprovers() []string {
@@ -3343,6 +3615,13 @@ func (x *ApprovalStep) GetExcludeStarter() bool {
 		return x.ExcludeStarter
 	}
 	return false
+}
+
+func (x *ApprovalStep) GetInputSchema() *JsonValue {
+	if x != nil {
+		return x.InputSchema
+	}
+	return nil
 }
 
 // GateStep queries metrics until a condition has held for some time. The output is `{values: {...}}`, with `warnings` if a server reported incomplete data.
@@ -3375,7 +3654,7 @@ type GateStep struct {
 
 func (x *GateStep) Reset() {
 	*x = GateStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[25]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3666,7 @@ func (x *GateStep) String() string {
 func (*GateStep) ProtoMessage() {}
 
 func (x *GateStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[25]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3679,7 @@ func (x *GateStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GateStep.ProtoReflect.Descriptor instead.
 func (*GateStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{25}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GateStep) GetQuery() isGateStep_Query {
@@ -3511,7 +3790,7 @@ type MetricQuery struct {
 
 func (x *MetricQuery) Reset() {
 	*x = MetricQuery{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[26]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3802,7 @@ func (x *MetricQuery) String() string {
 func (*MetricQuery) ProtoMessage() {}
 
 func (x *MetricQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[26]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3815,7 @@ func (x *MetricQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricQuery.ProtoReflect.Descriptor instead.
 func (*MetricQuery) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{26}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MetricQuery) GetSource() isMetricQuery_Source {
@@ -3599,7 +3878,7 @@ type PrometheusQuery struct {
 
 func (x *PrometheusQuery) Reset() {
 	*x = PrometheusQuery{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[27]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3611,7 +3890,7 @@ func (x *PrometheusQuery) String() string {
 func (*PrometheusQuery) ProtoMessage() {}
 
 func (x *PrometheusQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[27]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3624,7 +3903,7 @@ func (x *PrometheusQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrometheusQuery.ProtoReflect.Descriptor instead.
 func (*PrometheusQuery) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{27}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PrometheusQuery) GetUrl() string {
@@ -3672,7 +3951,7 @@ type HttpQuery struct {
 
 func (x *HttpQuery) Reset() {
 	*x = HttpQuery{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[28]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3963,7 @@ func (x *HttpQuery) String() string {
 func (*HttpQuery) ProtoMessage() {}
 
 func (x *HttpQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[28]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3976,7 @@ func (x *HttpQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpQuery.ProtoReflect.Descriptor instead.
 func (*HttpQuery) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{28}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HttpQuery) GetUrl() string {
@@ -3738,14 +4017,16 @@ type GroupStep struct {
 	// A condition that must hold while the steps run.
 	Guard *Guard `protobuf:"bytes,3,opt,name=guard,proto3" json:"guard,omitempty"`
 	// True if the first of the steps that succeeds wins. The others are cancelled, and their work is compensated. The default output is `{winner, output}`. Since format 5.
-	Race          bool `protobuf:"varint,4,opt,name=race,proto3" json:"race,omitempty"`
+	Race bool `protobuf:"varint,4,opt,name=race,proto3" json:"race,omitempty"`
+	// True if the steps inside wait for each other in their order, false if only `needs` makes them wait. Default: as around the group. Since format 6.
+	Sequential    *bool `protobuf:"varint,5,opt,name=sequential,proto3,oneof" json:"sequential,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GroupStep) Reset() {
 	*x = GroupStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[29]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3757,7 +4038,7 @@ func (x *GroupStep) String() string {
 func (*GroupStep) ProtoMessage() {}
 
 func (x *GroupStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[29]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3770,7 +4051,7 @@ func (x *GroupStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupStep.ProtoReflect.Descriptor instead.
 func (*GroupStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{29}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GroupStep) GetSteps() []*Step {
@@ -3801,6 +4082,13 @@ func (x *GroupStep) GetRace() bool {
 	return false
 }
 
+func (x *GroupStep) GetSequential() bool {
+	if x != nil && x.Sequential != nil {
+		return *x.Sequential
+	}
+	return false
+}
+
 // Guard queries metrics while the steps of a group run. If its condition is false for the time `breach_for`, the group fails.
 type Guard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3814,7 +4102,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[30]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +4114,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[30]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +4127,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{30}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Guard) GetGate() *GateStep {
@@ -3887,7 +4175,7 @@ type ForEachStep struct {
 
 func (x *ForEachStep) Reset() {
 	*x = ForEachStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[31]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3899,7 +4187,7 @@ func (x *ForEachStep) String() string {
 func (*ForEachStep) ProtoMessage() {}
 
 func (x *ForEachStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[31]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3912,7 +4200,7 @@ func (x *ForEachStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForEachStep.ProtoReflect.Descriptor instead.
 func (*ForEachStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{31}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ForEachStep) GetIn() *Template {
@@ -4008,7 +4296,7 @@ type RepeatStep struct {
 
 func (x *RepeatStep) Reset() {
 	*x = RepeatStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[32]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4020,7 +4308,7 @@ func (x *RepeatStep) String() string {
 func (*RepeatStep) ProtoMessage() {}
 
 func (x *RepeatStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[32]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4033,7 +4321,7 @@ func (x *RepeatStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepeatStep.ProtoReflect.Descriptor instead.
 func (*RepeatStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{32}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RepeatStep) GetSteps() []*Step {
@@ -4106,7 +4394,7 @@ type WorkflowStep struct {
 
 func (x *WorkflowStep) Reset() {
 	*x = WorkflowStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[33]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4406,7 @@ func (x *WorkflowStep) String() string {
 func (*WorkflowStep) ProtoMessage() {}
 
 func (x *WorkflowStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[33]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4419,7 @@ func (x *WorkflowStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkflowStep.ProtoReflect.Descriptor instead.
 func (*WorkflowStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{33}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WorkflowStep) GetName() string {
@@ -4199,7 +4487,7 @@ type EmitStep struct {
 
 func (x *EmitStep) Reset() {
 	*x = EmitStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[34]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4211,7 +4499,7 @@ func (x *EmitStep) String() string {
 func (*EmitStep) ProtoMessage() {}
 
 func (x *EmitStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[34]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4224,7 +4512,7 @@ func (x *EmitStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmitStep.ProtoReflect.Descriptor instead.
 func (*EmitStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{34}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EmitStep) GetType() string {
@@ -4291,7 +4579,7 @@ type EmitSink struct {
 
 func (x *EmitSink) Reset() {
 	*x = EmitSink{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[35]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4591,7 @@ func (x *EmitSink) String() string {
 func (*EmitSink) ProtoMessage() {}
 
 func (x *EmitSink) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[35]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4604,7 @@ func (x *EmitSink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmitSink.ProtoReflect.Descriptor instead.
 func (*EmitSink) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{35}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EmitSink) GetHttp() string {
@@ -4359,7 +4647,7 @@ type SignalTarget struct {
 
 func (x *SignalTarget) Reset() {
 	*x = SignalTarget{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[36]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4659,7 @@ func (x *SignalTarget) String() string {
 func (*SignalTarget) ProtoMessage() {}
 
 func (x *SignalTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[36]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4384,7 +4672,7 @@ func (x *SignalTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalTarget.ProtoReflect.Descriptor instead.
 func (*SignalTarget) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{36}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SignalTarget) GetRunId() string {
@@ -4435,7 +4723,7 @@ type FailStep struct {
 
 func (x *FailStep) Reset() {
 	*x = FailStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[37]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4735,7 @@ func (x *FailStep) String() string {
 func (*FailStep) ProtoMessage() {}
 
 func (x *FailStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[37]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4748,7 @@ func (x *FailStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailStep.ProtoReflect.Descriptor instead.
 func (*FailStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{37}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FailStep) GetType() string {
@@ -4500,7 +4788,7 @@ type RetryPolicy struct {
 
 func (x *RetryPolicy) Reset() {
 	*x = RetryPolicy{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[38]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4512,7 +4800,7 @@ func (x *RetryPolicy) String() string {
 func (*RetryPolicy) ProtoMessage() {}
 
 func (x *RetryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[38]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4525,7 +4813,7 @@ func (x *RetryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryPolicy.ProtoReflect.Descriptor instead.
 func (*RetryPolicy) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{38}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RetryPolicy) GetMaxAttempts() int32 {
@@ -4583,7 +4871,7 @@ type Source struct {
 
 func (x *Source) Reset() {
 	*x = Source{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[39]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4595,7 +4883,7 @@ func (x *Source) String() string {
 func (*Source) ProtoMessage() {}
 
 func (x *Source) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[39]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4608,7 +4896,7 @@ func (x *Source) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Source.ProtoReflect.Descriptor instead.
 func (*Source) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{39}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Source) GetText() string {
@@ -4653,7 +4941,7 @@ type WorkflowVersion struct {
 
 func (x *WorkflowVersion) Reset() {
 	*x = WorkflowVersion{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[40]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4665,7 +4953,7 @@ func (x *WorkflowVersion) String() string {
 func (*WorkflowVersion) ProtoMessage() {}
 
 func (x *WorkflowVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[40]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4678,7 +4966,7 @@ func (x *WorkflowVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkflowVersion.ProtoReflect.Descriptor instead.
 func (*WorkflowVersion) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{40}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WorkflowVersion) GetWorkflow() *Workflow {
@@ -4770,7 +5058,7 @@ type ApplyWorkflowRequest struct {
 
 func (x *ApplyWorkflowRequest) Reset() {
 	*x = ApplyWorkflowRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[41]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4782,7 +5070,7 @@ func (x *ApplyWorkflowRequest) String() string {
 func (*ApplyWorkflowRequest) ProtoMessage() {}
 
 func (x *ApplyWorkflowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[41]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4795,7 +5083,7 @@ func (x *ApplyWorkflowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyWorkflowRequest.ProtoReflect.Descriptor instead.
 func (*ApplyWorkflowRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{41}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ApplyWorkflowRequest) GetDefinition() isApplyWorkflowRequest_Definition {
@@ -4893,7 +5181,7 @@ type ApplyWorkflowResponse struct {
 
 func (x *ApplyWorkflowResponse) Reset() {
 	*x = ApplyWorkflowResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[42]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +5193,7 @@ func (x *ApplyWorkflowResponse) String() string {
 func (*ApplyWorkflowResponse) ProtoMessage() {}
 
 func (x *ApplyWorkflowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[42]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +5206,7 @@ func (x *ApplyWorkflowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyWorkflowResponse.ProtoReflect.Descriptor instead.
 func (*ApplyWorkflowResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{42}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ApplyWorkflowResponse) GetWorkflow() *WorkflowVersion {
@@ -4964,7 +5252,7 @@ type GetWorkflowRequest struct {
 
 func (x *GetWorkflowRequest) Reset() {
 	*x = GetWorkflowRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[43]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4976,7 +5264,7 @@ func (x *GetWorkflowRequest) String() string {
 func (*GetWorkflowRequest) ProtoMessage() {}
 
 func (x *GetWorkflowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[43]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4989,7 +5277,7 @@ func (x *GetWorkflowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetWorkflowRequest.ProtoReflect.Descriptor instead.
 func (*GetWorkflowRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{43}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetWorkflowRequest) GetNamespace() string {
@@ -5024,7 +5312,7 @@ type GetWorkflowResponse struct {
 
 func (x *GetWorkflowResponse) Reset() {
 	*x = GetWorkflowResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[44]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5324,7 @@ func (x *GetWorkflowResponse) String() string {
 func (*GetWorkflowResponse) ProtoMessage() {}
 
 func (x *GetWorkflowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[44]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5337,7 @@ func (x *GetWorkflowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetWorkflowResponse.ProtoReflect.Descriptor instead.
 func (*GetWorkflowResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{44}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetWorkflowResponse) GetWorkflow() *WorkflowVersion {
@@ -5074,7 +5362,7 @@ type ListWorkflowsRequest struct {
 
 func (x *ListWorkflowsRequest) Reset() {
 	*x = ListWorkflowsRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[45]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5086,7 +5374,7 @@ func (x *ListWorkflowsRequest) String() string {
 func (*ListWorkflowsRequest) ProtoMessage() {}
 
 func (x *ListWorkflowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[45]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5099,7 +5387,7 @@ func (x *ListWorkflowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkflowsRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkflowsRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{45}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListWorkflowsRequest) GetNamespace() string {
@@ -5136,7 +5424,7 @@ type ListWorkflowsResponse struct {
 
 func (x *ListWorkflowsResponse) Reset() {
 	*x = ListWorkflowsResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[46]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5148,7 +5436,7 @@ func (x *ListWorkflowsResponse) String() string {
 func (*ListWorkflowsResponse) ProtoMessage() {}
 
 func (x *ListWorkflowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[46]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5161,7 +5449,7 @@ func (x *ListWorkflowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkflowsResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkflowsResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{46}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListWorkflowsResponse) GetWorkflows() []*WorkflowVersion {
@@ -5193,7 +5481,7 @@ type DeleteWorkflowRequest struct {
 
 func (x *DeleteWorkflowRequest) Reset() {
 	*x = DeleteWorkflowRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[47]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5205,7 +5493,7 @@ func (x *DeleteWorkflowRequest) String() string {
 func (*DeleteWorkflowRequest) ProtoMessage() {}
 
 func (x *DeleteWorkflowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[47]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5218,7 +5506,7 @@ func (x *DeleteWorkflowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorkflowRequest.ProtoReflect.Descriptor instead.
 func (*DeleteWorkflowRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{47}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteWorkflowRequest) GetNamespace() string {
@@ -5255,7 +5543,7 @@ type DeleteWorkflowResponse struct {
 
 func (x *DeleteWorkflowResponse) Reset() {
 	*x = DeleteWorkflowResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[48]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5267,7 +5555,7 @@ func (x *DeleteWorkflowResponse) String() string {
 func (*DeleteWorkflowResponse) ProtoMessage() {}
 
 func (x *DeleteWorkflowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[48]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5280,7 +5568,7 @@ func (x *DeleteWorkflowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorkflowResponse.ProtoReflect.Descriptor instead.
 func (*DeleteWorkflowResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{48}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DeleteWorkflowResponse) GetRevision() uint64 {
@@ -5314,7 +5602,7 @@ type PauseWorkflowRequest struct {
 
 func (x *PauseWorkflowRequest) Reset() {
 	*x = PauseWorkflowRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[49]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5326,7 +5614,7 @@ func (x *PauseWorkflowRequest) String() string {
 func (*PauseWorkflowRequest) ProtoMessage() {}
 
 func (x *PauseWorkflowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[49]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5339,7 +5627,7 @@ func (x *PauseWorkflowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseWorkflowRequest.ProtoReflect.Descriptor instead.
 func (*PauseWorkflowRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{49}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PauseWorkflowRequest) GetNamespace() string {
@@ -5386,7 +5674,7 @@ type PauseWorkflowResponse struct {
 
 func (x *PauseWorkflowResponse) Reset() {
 	*x = PauseWorkflowResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[50]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5398,7 +5686,7 @@ func (x *PauseWorkflowResponse) String() string {
 func (*PauseWorkflowResponse) ProtoMessage() {}
 
 func (x *PauseWorkflowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[50]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5411,7 +5699,7 @@ func (x *PauseWorkflowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseWorkflowResponse.ProtoReflect.Descriptor instead.
 func (*PauseWorkflowResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{50}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PauseWorkflowResponse) GetChanged() bool {
@@ -5450,7 +5738,7 @@ type ResumeWorkflowRequest struct {
 
 func (x *ResumeWorkflowRequest) Reset() {
 	*x = ResumeWorkflowRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[51]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5462,7 +5750,7 @@ func (x *ResumeWorkflowRequest) String() string {
 func (*ResumeWorkflowRequest) ProtoMessage() {}
 
 func (x *ResumeWorkflowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[51]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5475,7 +5763,7 @@ func (x *ResumeWorkflowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeWorkflowRequest.ProtoReflect.Descriptor instead.
 func (*ResumeWorkflowRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{51}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ResumeWorkflowRequest) GetNamespace() string {
@@ -5510,7 +5798,7 @@ type ResumeWorkflowResponse struct {
 
 func (x *ResumeWorkflowResponse) Reset() {
 	*x = ResumeWorkflowResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[52]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5522,7 +5810,7 @@ func (x *ResumeWorkflowResponse) String() string {
 func (*ResumeWorkflowResponse) ProtoMessage() {}
 
 func (x *ResumeWorkflowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[52]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5535,7 +5823,7 @@ func (x *ResumeWorkflowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeWorkflowResponse.ProtoReflect.Descriptor instead.
 func (*ResumeWorkflowResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{52}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ResumeWorkflowResponse) GetChanged() bool {
@@ -5565,7 +5853,7 @@ type PlanWorkflowRequest struct {
 
 func (x *PlanWorkflowRequest) Reset() {
 	*x = PlanWorkflowRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[53]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5577,7 +5865,7 @@ func (x *PlanWorkflowRequest) String() string {
 func (*PlanWorkflowRequest) ProtoMessage() {}
 
 func (x *PlanWorkflowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[53]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5590,7 +5878,7 @@ func (x *PlanWorkflowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanWorkflowRequest.ProtoReflect.Descriptor instead.
 func (*PlanWorkflowRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{53}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PlanWorkflowRequest) GetDefinition() isPlanWorkflowRequest_Definition {
@@ -5667,7 +5955,7 @@ type PlanWorkflowResponse struct {
 
 func (x *PlanWorkflowResponse) Reset() {
 	*x = PlanWorkflowResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[54]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5679,7 +5967,7 @@ func (x *PlanWorkflowResponse) String() string {
 func (*PlanWorkflowResponse) ProtoMessage() {}
 
 func (x *PlanWorkflowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[54]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5692,7 +5980,7 @@ func (x *PlanWorkflowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanWorkflowResponse.ProtoReflect.Descriptor instead.
 func (*PlanWorkflowResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{54}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PlanWorkflowResponse) GetSteps() []*PlannedStep {
@@ -5758,14 +6046,18 @@ type PlannedStep struct {
 	// Undone by the step with this name.
 	Compensation string `protobuf:"bytes,15,opt,name=compensation,proto3" json:"compensation,omitempty"`
 	// The secrets that it reads.
-	Secrets       []string `protobuf:"bytes,16,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	Secrets []string `protobuf:"bytes,16,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	// True for a group whose first successful step wins.
+	Race bool `protobuf:"varint,30,opt,name=race,proto3" json:"race,omitempty"`
+	// Of a group that stands for the use of a template: the name of that template.
+	Template      string `protobuf:"bytes,31,opt,name=template,proto3" json:"template,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlannedStep) Reset() {
 	*x = PlannedStep{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[55]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5777,7 +6069,7 @@ func (x *PlannedStep) String() string {
 func (*PlannedStep) ProtoMessage() {}
 
 func (x *PlannedStep) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[55]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5790,7 +6082,7 @@ func (x *PlannedStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedStep.ProtoReflect.Descriptor instead.
 func (*PlannedStep) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{55}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PlannedStep) GetStep() string {
@@ -5905,6 +6197,20 @@ func (x *PlannedStep) GetSecrets() []string {
 	return nil
 }
 
+func (x *PlannedStep) GetRace() bool {
+	if x != nil {
+		return x.Race
+	}
+	return false
+}
+
+func (x *PlannedStep) GetTemplate() string {
+	if x != nil {
+		return x.Template
+	}
+	return ""
+}
+
 // Problem is a mistake in a definition, or something that deserves a look.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5930,7 +6236,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[56]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5942,7 +6248,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[56]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5955,7 +6261,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{56}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Problem) GetPath() string {
@@ -6031,7 +6337,7 @@ type ListWorkflowVersionsRequest struct {
 
 func (x *ListWorkflowVersionsRequest) Reset() {
 	*x = ListWorkflowVersionsRequest{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[57]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6349,7 @@ func (x *ListWorkflowVersionsRequest) String() string {
 func (*ListWorkflowVersionsRequest) ProtoMessage() {}
 
 func (x *ListWorkflowVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[57]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6056,7 +6362,7 @@ func (x *ListWorkflowVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkflowVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkflowVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{57}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListWorkflowVersionsRequest) GetNamespace() string {
@@ -6100,7 +6406,7 @@ type ListWorkflowVersionsResponse struct {
 
 func (x *ListWorkflowVersionsResponse) Reset() {
 	*x = ListWorkflowVersionsResponse{}
-	mi := &file_quorus_v1_workflow_proto_msgTypes[58]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6112,7 +6418,7 @@ func (x *ListWorkflowVersionsResponse) String() string {
 func (*ListWorkflowVersionsResponse) ProtoMessage() {}
 
 func (x *ListWorkflowVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_workflow_proto_msgTypes[58]
+	mi := &file_quorus_v1_workflow_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6125,7 +6431,7 @@ func (x *ListWorkflowVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkflowVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkflowVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{58}
+	return file_quorus_v1_workflow_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListWorkflowVersionsResponse) GetVersions() []*WorkflowVersion {
@@ -6162,7 +6468,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe7\n" +
 	"\n" +
 	"\fWorkflowSpec\x123\n" +
 	"\atimeout\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12%\n" +
@@ -6184,7 +6490,10 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\bdefaults\x18\x17 \x01(\v2\x17.quorus.v1.StepDefaultsR\bdefaults\x12D\n" +
 	"\ttemplates\x18\x18 \x03(\v2&.quorus.v1.WorkflowSpec.TemplatesEntryR\ttemplates\x12@\n" +
 	"\x0fon_step_failure\x18\x19 \x01(\x0e2\x18.quorus.v1.OnStepFailureR\ronStepFailure\x12;\n" +
-	"\x06search\x18\x1a \x03(\v2#.quorus.v1.WorkflowSpec.SearchEntryR\x06search\x1aP\n" +
+	"\x06search\x18\x1a \x03(\v2#.quorus.v1.WorkflowSpec.SearchEntryR\x06search\x12#\n" +
+	"\n" +
+	"sequential\x18\x1b \x01(\bH\x00R\n" +
+	"sequential\x88\x01\x01\x1aP\n" +
 	"\fSignalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\v2\x14.quorus.v1.JsonValueR\x05value:\x028\x01\x1aR\n" +
@@ -6196,7 +6505,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x17.quorus.v1.TemplateSpecR\x05value:\x028\x01\x1a9\n" +
 	"\vSearchEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdd\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
+	"\v_sequential\"\x91\x02\n" +
 	"\fTemplateSpec\x127\n" +
 	"\finput_schema\x18\x01 \x01(\v2\x14.quorus.v1.JsonValueR\vinputSchema\x12%\n" +
 	"\x05steps\x18\x02 \x03(\v2\x0f.quorus.v1.StepR\x05steps\x12+\n" +
@@ -6204,7 +6514,11 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vshared_with\x18\x04 \x03(\tR\n" +
 	"sharedWith\x12\x1f\n" +
 	"\vcopied_from\x18\x05 \x01(\tR\n" +
-	"copiedFrom\"\xe5\x04\n" +
+	"copiedFrom\x12#\n" +
+	"\n" +
+	"sequential\x18\x06 \x01(\bH\x00R\n" +
+	"sequential\x88\x01\x01B\r\n" +
+	"\v_sequential\"\x93\x05\n" +
 	"\fStepDefaults\x12,\n" +
 	"\x05retry\x18\x01 \x01(\v2\x16.quorus.v1.RetryPolicyR\x05retry\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12B\n" +
@@ -6216,7 +6530,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\aheaders\x18\b \x03(\v2$.quorus.v1.StepDefaults.HeadersEntryR\aheaders\x12#\n" +
 	"\rallow_private\x18\t \x01(\bR\fallowPrivate\x12-\n" +
 	"\bon_crash\x18\n" +
-	" \x01(\x0e2\x12.quorus.v1.OnCrashR\aonCrash\x1a:\n" +
+	" \x01(\x0e2\x12.quorus.v1.OnCrashR\aonCrash\x12,\n" +
+	"\x06errors\x18\v \x03(\v2\x14.quorus.v1.ErrorRuleR\x06errors\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
@@ -6246,7 +6561,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\bTemplate\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\tR\x04json\"\x1f\n" +
 	"\tJsonValue\x12\x12\n" +
-	"\x04json\x18\x01 \x01(\tR\x04json\"\xb1\x0e\n" +
+	"\x04json\x18\x01 \x01(\tR\x04json\"\xdf\x0e\n" +
 	"\x04Step\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x05needs\x18\x02 \x03(\v2\x0f.quorus.v1.NeedR\x05needs\x12\x0e\n" +
@@ -6271,7 +6586,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x06limits\x18\x10 \x03(\tR\x06limits\x129\n" +
 	"\routput_schema\x18\x11 \x01(\v2\x14.quorus.v1.JsonValueR\foutputSchema\x12\x1b\n" +
 	"\tread_only\x18F \x01(\bR\breadOnly\x12L\n" +
-	"\x0ffrom_parameters\x18G \x03(\v2#.quorus.v1.Step.FromParametersEntryR\x0efromParameters\x12)\n" +
+	"\x0ffrom_parameters\x18G \x03(\v2#.quorus.v1.Step.FromParametersEntryR\x0efromParameters\x12,\n" +
+	"\x06errors\x18H \x03(\v2\x14.quorus.v1.ErrorRuleR\x06errors\x12)\n" +
 	"\x04task\x18\x14 \x01(\v2\x13.quorus.v1.TaskStepH\x00R\x04task\x12)\n" +
 	"\x04wait\x18\x15 \x01(\v2\x13.quorus.v1.WaitStepH\x00R\x04wait\x12'\n" +
 	"\x03set\x18\x16 \x01(\v2\x13.quorus.v1.TemplateH\x00R\x03set\x12)\n" +
@@ -6303,7 +6619,13 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\n" +
 	"ErrorMatch\x12\x10\n" +
 	"\x03any\x18\x01 \x01(\bR\x03any\x12\x14\n" +
-	"\x05types\x18\x02 \x03(\tR\x05types\"\xe2\x05\n" +
+	"\x05types\x18\x02 \x03(\tR\x05types\"`\n" +
+	"\tErrorRule\x12\x0e\n" +
+	"\x02if\x18\x01 \x01(\tR\x02if\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\x12!\n" +
+	"\tretryable\x18\x03 \x01(\bH\x00R\tretryable\x88\x01\x01B\f\n" +
+	"\n" +
+	"_retryable\"\xe6\x06\n" +
 	"\fCompensation\x12'\n" +
 	"\x04with\x18\x01 \x01(\v2\x13.quorus.v1.TemplateR\x04with\x12,\n" +
 	"\x05retry\x18\x02 \x01(\v2\x16.quorus.v1.RetryPolicyR\x05retry\x123\n" +
@@ -6315,11 +6637,14 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vdescription\x18\b \x01(\tR\vdescription\x12;\n" +
 	"\x06labels\x18\t \x03(\v2#.quorus.v1.Compensation.LabelsEntryR\x06labels\x12\x16\n" +
 	"\x06limits\x18\n" +
-	" \x03(\tR\x06limits\x12)\n" +
+	" \x03(\tR\x06limits\x12,\n" +
+	"\x06errors\x18\v \x03(\v2\x14.quorus.v1.ErrorRuleR\x06errors\x12)\n" +
 	"\x04task\x18\x14 \x01(\v2\x13.quorus.v1.TaskStepH\x00R\x04task\x12)\n" +
 	"\x04http\x18\x15 \x01(\v2\x13.quorus.v1.HttpStepH\x00R\x04http\x12)\n" +
 	"\x04gate\x18\x16 \x01(\v2\x13.quorus.v1.GateStepH\x00R\x04gate\x12)\n" +
-	"\x04emit\x18\x17 \x01(\v2\x13.quorus.v1.EmitStepH\x00R\x04emit\x1a9\n" +
+	"\x04emit\x18\x17 \x01(\v2\x13.quorus.v1.EmitStepH\x00R\x04emit\x12&\n" +
+	"\x03use\x18\x18 \x01(\v2\x12.quorus.v1.UseStepH\x00R\x03use\x12,\n" +
+	"\x05group\x18\x19 \x01(\v2\x14.quorus.v1.GroupStepH\x00R\x05group\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
@@ -6377,7 +6702,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x06method\";\n" +
 	"\tBasicAuth\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x02 \x01(\tR\bpassword\"\xc7\x02\n" +
+	"\bpassword\x18\x02 \x01(\tR\bpassword\"\xd0\x03\n" +
 	"\x11ClientCredentials\x12\x1b\n" +
 	"\ttoken_url\x18\x01 \x01(\tR\btokenUrl\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
@@ -6386,27 +6711,43 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\n" +
 	"parameters\x18\x05 \x03(\v2,.quorus.v1.ClientCredentials.ParametersEntryR\n" +
 	"parameters\x12.\n" +
-	"\x13credentials_in_body\x18\x06 \x01(\bR\x11credentialsInBody\x1a=\n" +
+	"\x13credentials_in_body\x18\x06 \x01(\bR\x11credentialsInBody\x12\x1f\n" +
+	"\vprivate_key\x18\a \x01(\tR\n" +
+	"privateKey\x12 \n" +
+	"\vcertificate\x18\b \x01(\tR\vcertificate\x12\x15\n" +
+	"\x06key_id\x18\t \x01(\tR\x05keyId\x12-\n" +
+	"\x12assertion_audience\x18\n" +
+	" \x01(\tR\x11assertionAudience\x1a=\n" +
 	"\x0fParametersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x96\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\x01\n" +
 	"\aAwsAuth\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x15\n" +
 	"\x06key_id\x18\x03 \x01(\tR\x05keyId\x12\x1d\n" +
 	"\n" +
 	"secret_key\x18\x04 \x01(\tR\tsecretKey\x12#\n" +
-	"\rsession_token\x18\x05 \x01(\tR\fsessionToken\"d\n" +
+	"\rsession_token\x18\x05 \x01(\tR\fsessionToken\x123\n" +
+	"\vassume_role\x18\x06 \x01(\v2\x12.quorus.v1.AwsRoleR\n" +
+	"assumeRole\"\xa6\x01\n" +
+	"\aAwsRole\x12\x10\n" +
+	"\x03arn\x18\x01 \x01(\tR\x03arn\x12!\n" +
+	"\fsession_name\x18\x02 \x01(\tR\vsessionName\x12\x1f\n" +
+	"\vexternal_id\x18\x03 \x01(\tR\n" +
+	"externalId\x12,\n" +
+	"\x12web_identity_token\x18\x04 \x01(\tR\x10webIdentityToken\x12\x17\n" +
+	"\asts_url\x18\x05 \x01(\tR\x06stsUrl\"d\n" +
 	"\n" +
 	"SignalStep\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05match\x18\x02 \x01(\tR\x05match\x12\x1f\n" +
 	"\bbuffered\x18\x03 \x01(\bH\x00R\bbuffered\x88\x01\x01B\v\n" +
-	"\t_buffered\"q\n" +
+	"\t_buffered\"\xaa\x01\n" +
 	"\fApprovalStep\x12\x1c\n" +
 	"\tapprovers\x18\x01 \x03(\tR\tapprovers\x12\x1a\n" +
 	"\brequired\x18\x02 \x01(\rR\brequired\x12'\n" +
-	"\x0fexclude_starter\x18\x03 \x01(\bR\x0eexcludeStarter\"\xdd\x04\n" +
+	"\x0fexclude_starter\x18\x03 \x01(\bR\x0eexcludeStarter\x127\n" +
+	"\finput_schema\x18\x04 \x01(\v2\x14.quorus.v1.JsonValueR\vinputSchema\"\xdd\x04\n" +
 	"\bGateStep\x12<\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\v2\x1a.quorus.v1.PrometheusQueryH\x00R\n" +
@@ -6447,12 +6788,16 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\rallow_private\x18\x04 \x01(\bR\fallowPrivate\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9b\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcf\x01\n" +
 	"\tGroupStep\x12%\n" +
 	"\x05steps\x18\x01 \x03(\v2\x0f.quorus.v1.StepR\x05steps\x12+\n" +
 	"\x06output\x18\x02 \x01(\v2\x13.quorus.v1.TemplateR\x06output\x12&\n" +
 	"\x05guard\x18\x03 \x01(\v2\x10.quorus.v1.GuardR\x05guard\x12\x12\n" +
-	"\x04race\x18\x04 \x01(\bR\x04race\"j\n" +
+	"\x04race\x18\x04 \x01(\bR\x04race\x12#\n" +
+	"\n" +
+	"sequential\x18\x05 \x01(\bH\x00R\n" +
+	"sequential\x88\x01\x01B\r\n" +
+	"\v_sequential\"j\n" +
 	"\x05Guard\x12'\n" +
 	"\x04gate\x18\x01 \x01(\v2\x13.quorus.v1.GateStepR\x04gate\x128\n" +
 	"\n" +
@@ -6599,7 +6944,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x05steps\x18\x01 \x03(\v2\x16.quorus.v1.PlannedStepR\x05steps\x12.\n" +
 	"\bproblems\x18\x02 \x03(\v2\x12.quorus.v1.ProblemR\bproblems\x12#\n" +
 	"\rcritical_path\x18\x03 \x03(\tR\fcriticalPath\x12$\n" +
-	"\x0esteps_left_out\x18\x04 \x01(\rR\fstepsLeftOut\"\xeb\x03\n" +
+	"\x0esteps_left_out\x18\x04 \x01(\rR\fstepsLeftOut\"\x9b\x04\n" +
 	"\vPlannedStep\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -6617,7 +6962,9 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x0fattempt_timeout\x18\r \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12\x16\n" +
 	"\x06limits\x18\x0e \x03(\tR\x06limits\x12\"\n" +
 	"\fcompensation\x18\x0f \x01(\tR\fcompensation\x12\x18\n" +
-	"\asecrets\x18\x10 \x03(\tR\asecrets\"\xbd\x01\n" +
+	"\asecrets\x18\x10 \x03(\tR\asecrets\x12\x12\n" +
+	"\x04race\x18\x1e \x01(\bR\x04race\x12\x1a\n" +
+	"\btemplate\x18\x1f \x01(\tR\btemplate\"\xbd\x01\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x18\n" +
@@ -6710,7 +7057,7 @@ func file_quorus_v1_workflow_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_workflow_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_quorus_v1_workflow_proto_goTypes = []any{
 	(OnStepFailure)(0),                   // 0: quorus.v1.OnStepFailure
 	(OnFailure)(0),                       // 1: quorus.v1.OnFailure
@@ -6738,259 +7085,268 @@ var file_quorus_v1_workflow_proto_goTypes = []any{
 	(*UseStep)(nil),                      // 23: quorus.v1.UseStep
 	(*Need)(nil),                         // 24: quorus.v1.Need
 	(*ErrorMatch)(nil),                   // 25: quorus.v1.ErrorMatch
-	(*Compensation)(nil),                 // 26: quorus.v1.Compensation
-	(*TaskStep)(nil),                     // 27: quorus.v1.TaskStep
-	(*Pool)(nil),                         // 28: quorus.v1.Pool
-	(*WaitStep)(nil),                     // 29: quorus.v1.WaitStep
-	(*HttpStep)(nil),                     // 30: quorus.v1.HttpStep
-	(*HttpAuth)(nil),                     // 31: quorus.v1.HttpAuth
-	(*BasicAuth)(nil),                    // 32: quorus.v1.BasicAuth
-	(*ClientCredentials)(nil),            // 33: quorus.v1.ClientCredentials
-	(*AwsAuth)(nil),                      // 34: quorus.v1.AwsAuth
-	(*SignalStep)(nil),                   // 35: quorus.v1.SignalStep
-	(*ApprovalStep)(nil),                 // 36: quorus.v1.ApprovalStep
-	(*GateStep)(nil),                     // 37: quorus.v1.GateStep
-	(*MetricQuery)(nil),                  // 38: quorus.v1.MetricQuery
-	(*PrometheusQuery)(nil),              // 39: quorus.v1.PrometheusQuery
-	(*HttpQuery)(nil),                    // 40: quorus.v1.HttpQuery
-	(*GroupStep)(nil),                    // 41: quorus.v1.GroupStep
-	(*Guard)(nil),                        // 42: quorus.v1.Guard
-	(*ForEachStep)(nil),                  // 43: quorus.v1.ForEachStep
-	(*RepeatStep)(nil),                   // 44: quorus.v1.RepeatStep
-	(*WorkflowStep)(nil),                 // 45: quorus.v1.WorkflowStep
-	(*EmitStep)(nil),                     // 46: quorus.v1.EmitStep
-	(*EmitSink)(nil),                     // 47: quorus.v1.EmitSink
-	(*SignalTarget)(nil),                 // 48: quorus.v1.SignalTarget
-	(*FailStep)(nil),                     // 49: quorus.v1.FailStep
-	(*RetryPolicy)(nil),                  // 50: quorus.v1.RetryPolicy
-	(*Source)(nil),                       // 51: quorus.v1.Source
-	(*WorkflowVersion)(nil),              // 52: quorus.v1.WorkflowVersion
-	(*ApplyWorkflowRequest)(nil),         // 53: quorus.v1.ApplyWorkflowRequest
-	(*ApplyWorkflowResponse)(nil),        // 54: quorus.v1.ApplyWorkflowResponse
-	(*GetWorkflowRequest)(nil),           // 55: quorus.v1.GetWorkflowRequest
-	(*GetWorkflowResponse)(nil),          // 56: quorus.v1.GetWorkflowResponse
-	(*ListWorkflowsRequest)(nil),         // 57: quorus.v1.ListWorkflowsRequest
-	(*ListWorkflowsResponse)(nil),        // 58: quorus.v1.ListWorkflowsResponse
-	(*DeleteWorkflowRequest)(nil),        // 59: quorus.v1.DeleteWorkflowRequest
-	(*DeleteWorkflowResponse)(nil),       // 60: quorus.v1.DeleteWorkflowResponse
-	(*PauseWorkflowRequest)(nil),         // 61: quorus.v1.PauseWorkflowRequest
-	(*PauseWorkflowResponse)(nil),        // 62: quorus.v1.PauseWorkflowResponse
-	(*ResumeWorkflowRequest)(nil),        // 63: quorus.v1.ResumeWorkflowRequest
-	(*ResumeWorkflowResponse)(nil),       // 64: quorus.v1.ResumeWorkflowResponse
-	(*PlanWorkflowRequest)(nil),          // 65: quorus.v1.PlanWorkflowRequest
-	(*PlanWorkflowResponse)(nil),         // 66: quorus.v1.PlanWorkflowResponse
-	(*PlannedStep)(nil),                  // 67: quorus.v1.PlannedStep
-	(*Problem)(nil),                      // 68: quorus.v1.Problem
-	(*ListWorkflowVersionsRequest)(nil),  // 69: quorus.v1.ListWorkflowVersionsRequest
-	(*ListWorkflowVersionsResponse)(nil), // 70: quorus.v1.ListWorkflowVersionsResponse
-	nil,                                  // 71: quorus.v1.Metadata.LabelsEntry
-	nil,                                  // 72: quorus.v1.WorkflowSpec.SignalsEntry
-	nil,                                  // 73: quorus.v1.WorkflowSpec.ConstantsEntry
-	nil,                                  // 74: quorus.v1.WorkflowSpec.TemplatesEntry
-	nil,                                  // 75: quorus.v1.WorkflowSpec.SearchEntry
-	nil,                                  // 76: quorus.v1.StepDefaults.HeadersEntry
-	nil,                                  // 77: quorus.v1.Step.LabelsEntry
-	nil,                                  // 78: quorus.v1.Step.FromParametersEntry
-	nil,                                  // 79: quorus.v1.Compensation.LabelsEntry
-	nil,                                  // 80: quorus.v1.TaskStep.SelectorsEntry
-	nil,                                  // 81: quorus.v1.HttpStep.HeadersEntry
-	nil,                                  // 82: quorus.v1.HttpStep.SelectorsEntry
-	nil,                                  // 83: quorus.v1.ClientCredentials.ParametersEntry
-	nil,                                  // 84: quorus.v1.GateStep.QueriesEntry
-	nil,                                  // 85: quorus.v1.GateStep.SelectorsEntry
-	nil,                                  // 86: quorus.v1.PrometheusQuery.HeadersEntry
-	nil,                                  // 87: quorus.v1.HttpQuery.HeadersEntry
-	nil,                                  // 88: quorus.v1.EmitStep.SelectorsEntry
-	nil,                                  // 89: quorus.v1.EmitSink.HeadersEntry
-	(*durationpb.Duration)(nil),          // 90: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),        // 91: google.protobuf.Timestamp
-	(*Principal)(nil),                    // 92: quorus.v1.Principal
-	(*Switched)(nil),                     // 93: quorus.v1.Switched
-	(*Payload)(nil),                      // 94: quorus.v1.Payload
+	(*ErrorRule)(nil),                    // 26: quorus.v1.ErrorRule
+	(*Compensation)(nil),                 // 27: quorus.v1.Compensation
+	(*TaskStep)(nil),                     // 28: quorus.v1.TaskStep
+	(*Pool)(nil),                         // 29: quorus.v1.Pool
+	(*WaitStep)(nil),                     // 30: quorus.v1.WaitStep
+	(*HttpStep)(nil),                     // 31: quorus.v1.HttpStep
+	(*HttpAuth)(nil),                     // 32: quorus.v1.HttpAuth
+	(*BasicAuth)(nil),                    // 33: quorus.v1.BasicAuth
+	(*ClientCredentials)(nil),            // 34: quorus.v1.ClientCredentials
+	(*AwsAuth)(nil),                      // 35: quorus.v1.AwsAuth
+	(*AwsRole)(nil),                      // 36: quorus.v1.AwsRole
+	(*SignalStep)(nil),                   // 37: quorus.v1.SignalStep
+	(*ApprovalStep)(nil),                 // 38: quorus.v1.ApprovalStep
+	(*GateStep)(nil),                     // 39: quorus.v1.GateStep
+	(*MetricQuery)(nil),                  // 40: quorus.v1.MetricQuery
+	(*PrometheusQuery)(nil),              // 41: quorus.v1.PrometheusQuery
+	(*HttpQuery)(nil),                    // 42: quorus.v1.HttpQuery
+	(*GroupStep)(nil),                    // 43: quorus.v1.GroupStep
+	(*Guard)(nil),                        // 44: quorus.v1.Guard
+	(*ForEachStep)(nil),                  // 45: quorus.v1.ForEachStep
+	(*RepeatStep)(nil),                   // 46: quorus.v1.RepeatStep
+	(*WorkflowStep)(nil),                 // 47: quorus.v1.WorkflowStep
+	(*EmitStep)(nil),                     // 48: quorus.v1.EmitStep
+	(*EmitSink)(nil),                     // 49: quorus.v1.EmitSink
+	(*SignalTarget)(nil),                 // 50: quorus.v1.SignalTarget
+	(*FailStep)(nil),                     // 51: quorus.v1.FailStep
+	(*RetryPolicy)(nil),                  // 52: quorus.v1.RetryPolicy
+	(*Source)(nil),                       // 53: quorus.v1.Source
+	(*WorkflowVersion)(nil),              // 54: quorus.v1.WorkflowVersion
+	(*ApplyWorkflowRequest)(nil),         // 55: quorus.v1.ApplyWorkflowRequest
+	(*ApplyWorkflowResponse)(nil),        // 56: quorus.v1.ApplyWorkflowResponse
+	(*GetWorkflowRequest)(nil),           // 57: quorus.v1.GetWorkflowRequest
+	(*GetWorkflowResponse)(nil),          // 58: quorus.v1.GetWorkflowResponse
+	(*ListWorkflowsRequest)(nil),         // 59: quorus.v1.ListWorkflowsRequest
+	(*ListWorkflowsResponse)(nil),        // 60: quorus.v1.ListWorkflowsResponse
+	(*DeleteWorkflowRequest)(nil),        // 61: quorus.v1.DeleteWorkflowRequest
+	(*DeleteWorkflowResponse)(nil),       // 62: quorus.v1.DeleteWorkflowResponse
+	(*PauseWorkflowRequest)(nil),         // 63: quorus.v1.PauseWorkflowRequest
+	(*PauseWorkflowResponse)(nil),        // 64: quorus.v1.PauseWorkflowResponse
+	(*ResumeWorkflowRequest)(nil),        // 65: quorus.v1.ResumeWorkflowRequest
+	(*ResumeWorkflowResponse)(nil),       // 66: quorus.v1.ResumeWorkflowResponse
+	(*PlanWorkflowRequest)(nil),          // 67: quorus.v1.PlanWorkflowRequest
+	(*PlanWorkflowResponse)(nil),         // 68: quorus.v1.PlanWorkflowResponse
+	(*PlannedStep)(nil),                  // 69: quorus.v1.PlannedStep
+	(*Problem)(nil),                      // 70: quorus.v1.Problem
+	(*ListWorkflowVersionsRequest)(nil),  // 71: quorus.v1.ListWorkflowVersionsRequest
+	(*ListWorkflowVersionsResponse)(nil), // 72: quorus.v1.ListWorkflowVersionsResponse
+	nil,                                  // 73: quorus.v1.Metadata.LabelsEntry
+	nil,                                  // 74: quorus.v1.WorkflowSpec.SignalsEntry
+	nil,                                  // 75: quorus.v1.WorkflowSpec.ConstantsEntry
+	nil,                                  // 76: quorus.v1.WorkflowSpec.TemplatesEntry
+	nil,                                  // 77: quorus.v1.WorkflowSpec.SearchEntry
+	nil,                                  // 78: quorus.v1.StepDefaults.HeadersEntry
+	nil,                                  // 79: quorus.v1.Step.LabelsEntry
+	nil,                                  // 80: quorus.v1.Step.FromParametersEntry
+	nil,                                  // 81: quorus.v1.Compensation.LabelsEntry
+	nil,                                  // 82: quorus.v1.TaskStep.SelectorsEntry
+	nil,                                  // 83: quorus.v1.HttpStep.HeadersEntry
+	nil,                                  // 84: quorus.v1.HttpStep.SelectorsEntry
+	nil,                                  // 85: quorus.v1.ClientCredentials.ParametersEntry
+	nil,                                  // 86: quorus.v1.GateStep.QueriesEntry
+	nil,                                  // 87: quorus.v1.GateStep.SelectorsEntry
+	nil,                                  // 88: quorus.v1.PrometheusQuery.HeadersEntry
+	nil,                                  // 89: quorus.v1.HttpQuery.HeadersEntry
+	nil,                                  // 90: quorus.v1.EmitStep.SelectorsEntry
+	nil,                                  // 91: quorus.v1.EmitSink.HeadersEntry
+	(*durationpb.Duration)(nil),          // 92: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 93: google.protobuf.Timestamp
+	(*Principal)(nil),                    // 94: quorus.v1.Principal
+	(*Switched)(nil),                     // 95: quorus.v1.Switched
+	(*Payload)(nil),                      // 96: quorus.v1.Payload
 }
 var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	13,  // 0: quorus.v1.Workflow.metadata:type_name -> quorus.v1.Metadata
 	14,  // 1: quorus.v1.Workflow.spec:type_name -> quorus.v1.WorkflowSpec
-	71,  // 2: quorus.v1.Metadata.labels:type_name -> quorus.v1.Metadata.LabelsEntry
-	90,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
+	73,  // 2: quorus.v1.Metadata.labels:type_name -> quorus.v1.Metadata.LabelsEntry
+	92,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
 	22,  // 4: quorus.v1.WorkflowSpec.steps:type_name -> quorus.v1.Step
 	20,  // 5: quorus.v1.WorkflowSpec.output:type_name -> quorus.v1.Template
 	21,  // 6: quorus.v1.WorkflowSpec.input_schema:type_name -> quorus.v1.JsonValue
-	90,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
+	92,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
 	1,   // 8: quorus.v1.WorkflowSpec.on_failure:type_name -> quorus.v1.OnFailure
 	18,  // 9: quorus.v1.WorkflowSpec.concurrency:type_name -> quorus.v1.Concurrency
 	22,  // 10: quorus.v1.WorkflowSpec.finally:type_name -> quorus.v1.Step
 	22,  // 11: quorus.v1.WorkflowSpec.on_attention:type_name -> quorus.v1.Step
-	72,  // 12: quorus.v1.WorkflowSpec.signals:type_name -> quorus.v1.WorkflowSpec.SignalsEntry
-	90,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
+	74,  // 12: quorus.v1.WorkflowSpec.signals:type_name -> quorus.v1.WorkflowSpec.SignalsEntry
+	92,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
 	19,  // 14: quorus.v1.WorkflowSpec.budget:type_name -> quorus.v1.Budget
 	17,  // 15: quorus.v1.WorkflowSpec.expect:type_name -> quorus.v1.Expect
-	73,  // 16: quorus.v1.WorkflowSpec.constants:type_name -> quorus.v1.WorkflowSpec.ConstantsEntry
+	75,  // 16: quorus.v1.WorkflowSpec.constants:type_name -> quorus.v1.WorkflowSpec.ConstantsEntry
 	16,  // 17: quorus.v1.WorkflowSpec.defaults:type_name -> quorus.v1.StepDefaults
-	74,  // 18: quorus.v1.WorkflowSpec.templates:type_name -> quorus.v1.WorkflowSpec.TemplatesEntry
+	76,  // 18: quorus.v1.WorkflowSpec.templates:type_name -> quorus.v1.WorkflowSpec.TemplatesEntry
 	0,   // 19: quorus.v1.WorkflowSpec.on_step_failure:type_name -> quorus.v1.OnStepFailure
-	75,  // 20: quorus.v1.WorkflowSpec.search:type_name -> quorus.v1.WorkflowSpec.SearchEntry
+	77,  // 20: quorus.v1.WorkflowSpec.search:type_name -> quorus.v1.WorkflowSpec.SearchEntry
 	21,  // 21: quorus.v1.TemplateSpec.input_schema:type_name -> quorus.v1.JsonValue
 	22,  // 22: quorus.v1.TemplateSpec.steps:type_name -> quorus.v1.Step
 	20,  // 23: quorus.v1.TemplateSpec.output:type_name -> quorus.v1.Template
-	50,  // 24: quorus.v1.StepDefaults.retry:type_name -> quorus.v1.RetryPolicy
-	90,  // 25: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
-	90,  // 26: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
-	90,  // 27: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
-	90,  // 28: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
-	27,  // 29: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
+	52,  // 24: quorus.v1.StepDefaults.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 25: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
+	92,  // 26: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
+	92,  // 27: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
+	92,  // 28: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
+	28,  // 29: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
 	20,  // 30: quorus.v1.StepDefaults.exec:type_name -> quorus.v1.Template
-	76,  // 31: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
+	78,  // 31: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
 	6,   // 32: quorus.v1.StepDefaults.on_crash:type_name -> quorus.v1.OnCrash
-	90,  // 33: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
-	2,   // 34: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
-	90,  // 35: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
-	3,   // 36: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
-	11,  // 37: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
-	24,  // 38: quorus.v1.Step.needs:type_name -> quorus.v1.Need
-	20,  // 39: quorus.v1.Step.with:type_name -> quorus.v1.Template
-	50,  // 40: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
-	90,  // 41: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
-	90,  // 42: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	90,  // 43: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
-	90,  // 44: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
-	77,  // 45: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
-	5,   // 46: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
-	25,  // 47: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
-	26,  // 48: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
-	21,  // 49: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
-	78,  // 50: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
-	27,  // 51: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
-	29,  // 52: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
-	20,  // 53: quorus.v1.Step.set:type_name -> quorus.v1.Template
-	30,  // 54: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
-	35,  // 55: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
-	36,  // 56: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
-	37,  // 57: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
-	41,  // 58: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
-	43,  // 59: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
-	44,  // 60: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
-	45,  // 61: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
-	46,  // 62: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
-	49,  // 63: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
-	23,  // 64: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
-	16,  // 65: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
-	4,   // 66: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
-	20,  // 67: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
-	50,  // 68: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
-	90,  // 69: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
-	90,  // 70: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
-	90,  // 71: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
-	90,  // 72: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
-	79,  // 73: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
-	27,  // 74: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
-	30,  // 75: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
-	37,  // 76: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
-	46,  // 77: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
-	80,  // 78: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
-	28,  // 79: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
-	6,   // 80: quorus.v1.TaskStep.on_crash:type_name -> quorus.v1.OnCrash
-	90,  // 81: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
-	90,  // 82: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
-	90,  // 83: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
-	90,  // 84: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
-	81,  // 85: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
-	20,  // 86: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
-	6,   // 87: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
-	20,  // 88: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
-	20,  // 89: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
-	31,  // 90: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
-	82,  // 91: quorus.v1.HttpStep.selectors:type_name -> quorus.v1.HttpStep.SelectorsEntry
-	32,  // 92: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
-	33,  // 93: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
-	34,  // 94: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
-	83,  // 95: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
-	39,  // 96: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 97: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
-	84,  // 98: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
-	90,  // 99: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
-	90,  // 100: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
-	7,   // 101: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
-	85,  // 102: quorus.v1.GateStep.selectors:type_name -> quorus.v1.GateStep.SelectorsEntry
-	39,  // 103: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 104: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
-	86,  // 105: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
-	87,  // 106: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
-	22,  // 107: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
-	20,  // 108: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
-	42,  // 109: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
-	37,  // 110: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
-	90,  // 111: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
-	20,  // 112: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
-	22,  // 113: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
-	90,  // 114: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
-	8,   // 115: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
-	20,  // 116: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
-	22,  // 117: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
-	90,  // 118: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
-	20,  // 119: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
-	20,  // 120: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
-	20,  // 121: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
-	9,   // 122: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
-	20,  // 123: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
-	20,  // 124: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
-	47,  // 125: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
-	48,  // 126: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
-	88,  // 127: quorus.v1.EmitStep.selectors:type_name -> quorus.v1.EmitStep.SelectorsEntry
-	89,  // 128: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
-	20,  // 129: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
-	90,  // 130: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
-	90,  // 131: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
-	10,  // 132: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
-	12,  // 133: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
-	91,  // 134: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
-	92,  // 135: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
-	93,  // 136: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
-	12,  // 137: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 138: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
-	92,  // 139: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	52,  // 140: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	68,  // 141: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	52,  // 142: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	52,  // 143: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
-	92,  // 144: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	68,  // 145: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	92,  // 146: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	92,  // 147: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	12,  // 148: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 149: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
-	94,  // 150: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
-	67,  // 151: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
-	68,  // 152: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
-	50,  // 153: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
-	90,  // 154: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
-	90,  // 155: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
-	52,  // 156: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
-	21,  // 157: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
-	21,  // 158: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
-	15,  // 159: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
-	38,  // 160: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
-	53,  // 161: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
-	55,  // 162: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
-	57,  // 163: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
-	69,  // 164: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
-	59,  // 165: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
-	65,  // 166: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
-	61,  // 167: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
-	63,  // 168: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
-	54,  // 169: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
-	56,  // 170: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
-	58,  // 171: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
-	70,  // 172: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
-	60,  // 173: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
-	66,  // 174: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
-	62,  // 175: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
-	64,  // 176: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
-	169, // [169:177] is the sub-list for method output_type
-	161, // [161:169] is the sub-list for method input_type
-	161, // [161:161] is the sub-list for extension type_name
-	161, // [161:161] is the sub-list for extension extendee
-	0,   // [0:161] is the sub-list for field type_name
+	26,  // 33: quorus.v1.StepDefaults.errors:type_name -> quorus.v1.ErrorRule
+	92,  // 34: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
+	2,   // 35: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
+	92,  // 36: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
+	3,   // 37: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
+	11,  // 38: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
+	24,  // 39: quorus.v1.Step.needs:type_name -> quorus.v1.Need
+	20,  // 40: quorus.v1.Step.with:type_name -> quorus.v1.Template
+	52,  // 41: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 42: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
+	92,  // 43: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	92,  // 44: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
+	92,  // 45: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
+	79,  // 46: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
+	5,   // 47: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
+	25,  // 48: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
+	27,  // 49: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
+	21,  // 50: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
+	80,  // 51: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
+	26,  // 52: quorus.v1.Step.errors:type_name -> quorus.v1.ErrorRule
+	28,  // 53: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
+	30,  // 54: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
+	20,  // 55: quorus.v1.Step.set:type_name -> quorus.v1.Template
+	31,  // 56: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
+	37,  // 57: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
+	38,  // 58: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
+	39,  // 59: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
+	43,  // 60: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
+	45,  // 61: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
+	46,  // 62: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
+	47,  // 63: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
+	48,  // 64: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
+	51,  // 65: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
+	23,  // 66: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
+	16,  // 67: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
+	4,   // 68: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
+	20,  // 69: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
+	52,  // 70: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 71: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
+	92,  // 72: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
+	92,  // 73: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
+	92,  // 74: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
+	81,  // 75: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
+	26,  // 76: quorus.v1.Compensation.errors:type_name -> quorus.v1.ErrorRule
+	28,  // 77: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
+	31,  // 78: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
+	39,  // 79: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
+	48,  // 80: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
+	23,  // 81: quorus.v1.Compensation.use:type_name -> quorus.v1.UseStep
+	43,  // 82: quorus.v1.Compensation.group:type_name -> quorus.v1.GroupStep
+	82,  // 83: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
+	29,  // 84: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
+	6,   // 85: quorus.v1.TaskStep.on_crash:type_name -> quorus.v1.OnCrash
+	92,  // 86: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
+	92,  // 87: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
+	92,  // 88: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
+	92,  // 89: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
+	83,  // 90: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
+	20,  // 91: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
+	6,   // 92: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
+	20,  // 93: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
+	20,  // 94: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
+	32,  // 95: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
+	84,  // 96: quorus.v1.HttpStep.selectors:type_name -> quorus.v1.HttpStep.SelectorsEntry
+	33,  // 97: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
+	34,  // 98: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
+	35,  // 99: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
+	85,  // 100: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
+	36,  // 101: quorus.v1.AwsAuth.assume_role:type_name -> quorus.v1.AwsRole
+	21,  // 102: quorus.v1.ApprovalStep.input_schema:type_name -> quorus.v1.JsonValue
+	41,  // 103: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
+	42,  // 104: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
+	86,  // 105: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
+	92,  // 106: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
+	92,  // 107: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
+	7,   // 108: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
+	87,  // 109: quorus.v1.GateStep.selectors:type_name -> quorus.v1.GateStep.SelectorsEntry
+	41,  // 110: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
+	42,  // 111: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
+	88,  // 112: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
+	89,  // 113: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
+	22,  // 114: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
+	20,  // 115: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
+	44,  // 116: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
+	39,  // 117: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
+	92,  // 118: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
+	20,  // 119: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
+	22,  // 120: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
+	92,  // 121: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
+	8,   // 122: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
+	20,  // 123: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
+	22,  // 124: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
+	92,  // 125: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
+	20,  // 126: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
+	20,  // 127: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
+	20,  // 128: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
+	9,   // 129: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
+	20,  // 130: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
+	20,  // 131: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
+	49,  // 132: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
+	50,  // 133: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
+	90,  // 134: quorus.v1.EmitStep.selectors:type_name -> quorus.v1.EmitStep.SelectorsEntry
+	91,  // 135: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
+	20,  // 136: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
+	92,  // 137: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
+	92,  // 138: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
+	10,  // 139: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
+	12,  // 140: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
+	93,  // 141: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
+	94,  // 142: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
+	95,  // 143: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
+	12,  // 144: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	53,  // 145: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
+	94,  // 146: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	54,  // 147: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	70,  // 148: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	54,  // 149: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	54,  // 150: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
+	94,  // 151: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	70,  // 152: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	94,  // 153: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	94,  // 154: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	12,  // 155: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	53,  // 156: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
+	96,  // 157: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
+	69,  // 158: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
+	70,  // 159: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
+	52,  // 160: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 161: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
+	92,  // 162: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
+	54,  // 163: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
+	21,  // 164: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
+	21,  // 165: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
+	15,  // 166: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
+	40,  // 167: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
+	55,  // 168: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
+	57,  // 169: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
+	59,  // 170: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
+	71,  // 171: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
+	61,  // 172: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
+	67,  // 173: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
+	63,  // 174: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
+	65,  // 175: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
+	56,  // 176: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
+	58,  // 177: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
+	60,  // 178: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
+	72,  // 179: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
+	62,  // 180: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
+	68,  // 181: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
+	64,  // 182: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
+	66,  // 183: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
+	176, // [176:184] is the sub-list for method output_type
+	168, // [168:176] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_workflow_proto_init() }
@@ -7000,6 +7356,8 @@ func file_quorus_v1_workflow_proto_init() {
 	}
 	file_quorus_v1_common_proto_init()
 	file_quorus_v1_queue_proto_init()
+	file_quorus_v1_workflow_proto_msgTypes[2].OneofWrappers = []any{}
+	file_quorus_v1_workflow_proto_msgTypes[3].OneofWrappers = []any{}
 	file_quorus_v1_workflow_proto_msgTypes[5].OneofWrappers = []any{}
 	file_quorus_v1_workflow_proto_msgTypes[10].OneofWrappers = []any{
 		(*Step_Task)(nil),
@@ -7017,38 +7375,42 @@ func file_quorus_v1_workflow_proto_init() {
 		(*Step_Fail)(nil),
 		(*Step_Use)(nil),
 	}
-	file_quorus_v1_workflow_proto_msgTypes[14].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[14].OneofWrappers = []any{}
+	file_quorus_v1_workflow_proto_msgTypes[15].OneofWrappers = []any{
 		(*Compensation_Task)(nil),
 		(*Compensation_Http)(nil),
 		(*Compensation_Gate)(nil),
 		(*Compensation_Emit)(nil),
+		(*Compensation_Use)(nil),
+		(*Compensation_Group)(nil),
 	}
-	file_quorus_v1_workflow_proto_msgTypes[15].OneofWrappers = []any{}
-	file_quorus_v1_workflow_proto_msgTypes[17].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[16].OneofWrappers = []any{}
+	file_quorus_v1_workflow_proto_msgTypes[18].OneofWrappers = []any{
 		(*WaitStep_For)(nil),
 		(*WaitStep_ForExpression)(nil),
 		(*WaitStep_Until)(nil),
 	}
-	file_quorus_v1_workflow_proto_msgTypes[19].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[20].OneofWrappers = []any{
 		(*HttpAuth_Basic)(nil),
 		(*HttpAuth_Oauth2)(nil),
 		(*HttpAuth_Aws)(nil),
 	}
-	file_quorus_v1_workflow_proto_msgTypes[23].OneofWrappers = []any{}
-	file_quorus_v1_workflow_proto_msgTypes[25].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[25].OneofWrappers = []any{}
+	file_quorus_v1_workflow_proto_msgTypes[27].OneofWrappers = []any{
 		(*GateStep_Prometheus)(nil),
 		(*GateStep_Http)(nil),
 	}
-	file_quorus_v1_workflow_proto_msgTypes[26].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[28].OneofWrappers = []any{
 		(*MetricQuery_Prometheus)(nil),
 		(*MetricQuery_Http)(nil),
 	}
 	file_quorus_v1_workflow_proto_msgTypes[31].OneofWrappers = []any{}
-	file_quorus_v1_workflow_proto_msgTypes[41].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[33].OneofWrappers = []any{}
+	file_quorus_v1_workflow_proto_msgTypes[43].OneofWrappers = []any{
 		(*ApplyWorkflowRequest_Workflow)(nil),
 		(*ApplyWorkflowRequest_Source)(nil),
 	}
-	file_quorus_v1_workflow_proto_msgTypes[53].OneofWrappers = []any{
+	file_quorus_v1_workflow_proto_msgTypes[55].OneofWrappers = []any{
 		(*PlanWorkflowRequest_Workflow)(nil),
 		(*PlanWorkflowRequest_Source)(nil),
 	}
@@ -7058,7 +7420,7 @@ func file_quorus_v1_workflow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_workflow_proto_rawDesc), len(file_quorus_v1_workflow_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   78,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

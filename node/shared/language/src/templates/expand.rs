@@ -148,7 +148,7 @@ impl<'t> Expander<'t> {
         if !self.has_room(path) {
             return group;
         }
-        let used = self.give_parameters(path, (name, template), with, &mut group);
+        let used = UsedTemplate { name: name.to_owned(), ..self.give_parameters(path, (name, template), with, &mut group) };
         shipped::let_reads_repeat(template, &mut group.steps);
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: id.to_owned(), used });
 

@@ -17,3 +17,4 @@ pub(crate) mod planned;
 pub(crate) mod repeats;
 pub(crate) mod size;
 mod text_answer;
+pub(crate) mod unapproved;

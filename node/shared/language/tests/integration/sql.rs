@@ -23,7 +23,7 @@ fn traps_in_sql_get_a_warning() {
     ] {
         for template in templates.split(' ') {
             let loaded = load(template, &json!({"database": "d", "sql": sql, "parameters": {"id": "${input.id}", "fixed": 5}}));
-            let codes: Vec<_> = loaded.warnings.iter().map(|warning| warning.code).collect();
+            let codes: Vec<_> = loaded.warnings.iter().map(|warning| warning.code.clone()).collect();
             assert_eq!(codes.join(" "), expected, "{template}: {sql}");
         }
     }

@@ -17,8 +17,8 @@ mod task;
 
 use std::collections::BTreeMap;
 
-pub(crate) use errors::ErrorRule;
 pub use command::COMMAND_MEMBERS;
+pub(crate) use errors::ErrorRule;
 pub use image::{container_cpu, container_memory};
 
 use super::expressions::{Compiler, ExpressionPosition};
