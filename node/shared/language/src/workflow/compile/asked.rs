@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use super::Compiler;
 use crate::{
     Schema, has_write_only,
-    values::schema_defaults::{remove_unfit, with_defaults},
+    values::{
+        schema_defaults::{remove_unfit, with_defaults},
+        schema_keywords,
+    },
 };
 
 /// With one of these keywords, a schema itself says which other members it allows.
@@ -22,6 +25,7 @@ const SHARING: usize = 16;
 impl Compiler {
     pub(super) fn asked_values(&mut self, path: &str, written: Option<&JsonValue>) -> Option<Arc<AskedValues>> {
         let mut schema = self.json(path, written)?;
+        self.problems.extend(schema_keywords::check(path, &schema, true));
         let validator = match closed(&mut schema).and_then(|()| compiled(&schema, self.size.age)) {
             Ok(validator) => validator,
             Err((message, hint)) => {
