@@ -247,6 +247,11 @@ if ((format >= 6)); then
     echo "golden: uses what format 6 has brought" >&2
     quietly apply -f since-6.yaml --yes
     start unserved unserved
+    start breaks breaks
+    start ordered ordered
+    until_step ordered ask awaiting
+    quietly runs approve ordered --role managers --input code=7 --as bob
+    until_run breaks failed
     for number in {1..10}; do
         start learns "learns-$number"
         until_run "learns-$number" succeeded

@@ -92,3 +92,44 @@ metadata: {name: sleeper}
 spec:
   steps:
     - {id: sleep, wait: {for: 1000h}}
+---
+# It has the values of its first approver, and waits for the second. Then it fails, and a template undoes `make`.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: ordered}
+spec:
+  sequential: true
+  templates:
+    clear: {steps: [{id: note, set: 1}, {id: drop, needs: [note], task: {type: exec}, with: {command: "true"}}]}
+  steps:
+    - {id: make, task: {type: exec}, with: {interpreter: bash, command: "true"}, compensate: {use: clear}}
+    - id: ask
+      approval: {approvers: [managers], required: 2, input_schema: {properties: {code: {type: integer}}}}
+      timeout: 1000h
+    - id: quit
+      task: {type: exec}
+      with: {command: 'exit "$CODE"', env: {CODE: "${steps.ask.output.values.code}"}}
+      errors: [{if: "error.details.exit_code == 7", type: Seven, retryable: false}]
+---
+# Its failure opens the breaker.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: breaks}
+spec:
+  steps:
+    - {id: work, task: {type: exec}, with: {command: "false"}, limits: [fragile], retry: {max_attempts: 1}}
+---
+api_version: quorus/v1
+kind: Limit
+metadata: {name: fragile}
+spec: {namespaces: [default], breaker: {failures: 1, window: 1m, open_for: 10h}}
+---
+api_version: quorus/v1
+kind: Policy
+metadata: {name: each-attempt}
+spec: {at: step, match: "run.workflow == 'forbidden'", require: "false", mode: enforce, each_attempt: true}
+---
+api_version: quorus/v1
+kind: Trigger
+metadata: {name: each-end}
+spec: {after: {workflows: [sleeper], status: [failed], each_end: true}, start: {workflow: learns}}

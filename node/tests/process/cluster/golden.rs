@@ -153,6 +153,9 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     if ends.contains(&ENDS_SINCE_6) {
         ask(&cluster, "runs skip amended pay --reason paid").unwrap();
         ask(&cluster, "runs cancel endless").unwrap();
+        ask(&cluster, "runs approve ordered --role managers --input code=7 --as carol").unwrap();
+        eventually("the breaker is open", || async { ask(&cluster, "breakers list").ok()?.to_string().contains("\"open\"").then_some(()) })
+            .await;
     }
     let child = ask(&cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
     ask(&cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();
