@@ -139,7 +139,7 @@ const AtMostOnce StepOption = 1
 //
 // If fn fails or panics, the error is a [StepError]. It is recorded only if the function goes on with another call
 // or succeeds. Otherwise a retry of the task calls fn again. Any other error means that the attempt is ending.
-// So does a panic of fn in a [Repairable] function.
+// So does a panic of fn in a [Repairable] function, unless the step is [AtMostOnce].
 func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error), options ...StepOption) (T, error) {
 	return step(ctx, stepRequest(name, options), fn, nil)
 }

@@ -289,7 +289,7 @@ func (j *Journal) execute(c *call, request Request) (value *quorusv1.Payload, er
 		if p == nil {
 			return
 		}
-		if err = p; p.Value != nil && j.config.Repairable {
+		if err = p; p.Value != nil && j.config.Repairable && !request.AtMostOnce {
 			j.fail(p)
 		} else if p.Value == nil {
 			// runtime.Goexit goes on, so the call does not return.

@@ -10,7 +10,7 @@ import { Answer } from "./answer.js";
 import { branch, called, whereabouts } from "./branches.js";
 import type { Checkpointed } from "./checkpointed.js";
 import type { Entry } from "./entry.js";
-import { asRecorded, asStepFailed, invalidStep, orderChanged, StepInterrupted } from "./errors.js";
+import { asRecorded, asStepFailed, blocks, invalidStep, orderChanged, StepFailed, StepInterrupted } from "./errors.js";
 import { Log } from "./log.js";
 import { Matcher, twinsMessage } from "./matching.js";
 import { Interest } from "./races.js";
@@ -349,15 +349,22 @@ export class Journal {
       const error = isCompat ? thrown : asRecorded(original, entry.failure);
       const failed = { open, entry: { ...entry, endedMs: this.#recorder.now() }, error };
       if (open.request.atMostOnce) this.#finalErrors.add(error);
-      this.#unseen.add(failed);
-      open.answer.whenAwaited(() => {
-        this.#unseen.delete(failed);
-        this.#executed.push(failed);
-        this.advance();
-      });
+      // A further call would record a mistake, and corrected code could no longer replace it.
+      const mayBlock = this.#recorder.flags.repairable && !open.request.atMostOnce;
+      if (mayBlock && error instanceof StepFailed && blocks(error)) this.#refuse(open.answer, this.fail(error));
+      else this.#holdUntilAwaited(failed);
     }
     this.#running--;
     this.advance();
+  }
+
+  #holdUntilAwaited(failed: Executed): void {
+    this.#unseen.add(failed);
+    failed.open.answer.whenAwaited(() => {
+      this.#unseen.delete(failed);
+      this.#executed.push(failed);
+      this.advance();
+    });
   }
 
   /** Appends results in the order of their ends. A failure holds back those after it, until the function has got it. */

@@ -141,10 +141,11 @@ function thrown(attempt: Attempt, error: unknown, tools: Tools): Outcome {
 
 function failed(attempt: Attempt, error: TaskError, original: unknown = error): Outcome {
   const failure = attempt.failureOf(error);
-  const isMistake = blocks(original);
+  // Another attempt would not call the step again, with any code.
+  const isFinal = attempt.journal?.isFinal(original);
+  const isMistake = blocks(original) && !isFinal;
   if (attempt.isRepairable && isMistake) return { kind: "blocked", failure: { ...failure, nothingDone: false } };
-  // Another attempt would not call the step again.
-  const nonRetryable = failure.nonRetryable || attempt.journal?.isFinal(original);
+  const nonRetryable = failure.nonRetryable || isFinal;
   // The error of one step says nothing about the steps before it.
   const nothingDone = failure.nothingDone && !attempt.needsUndo;
   return { kind: "failed", failure: { ...failure, nonRetryable, nothingDone }, isMistake };

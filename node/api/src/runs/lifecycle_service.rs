@@ -38,11 +38,12 @@ impl LifecycleService for Api {
         let signal = Signal { name, id: signal_id, payload: payload.map(from_proto::payload) };
         let mut request = SignalWithStart { start: start.unwrap_or_default().into(), signal };
         labels::check_start(&request.start.labels, &request_context)?;
-        let SignalledRun { shard, existing, warnings } = match signal_with_start(&self.context, &request_context, &mut request).await? {
+        let SignalledRun { shard, uid, existing, warnings } = match signal_with_start(&self.context, &request_context, &mut request).await?
+        {
             Answered::Here(signalled) => signalled,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
-        let run = run_view::read_run(&self.context, shard, &request.start.namespace, &request.start.run_id, size_limit)?;
+        let run = run_view::read_uid(&self.context, shard, uid, size_limit)?;
         Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing, warnings }))
     }
 

@@ -4,14 +4,17 @@
 //! ended, nothing else is done. Otherwise two commands follow: the start and the signal. Each is
 //! recognised when it is repeated, so a call that was interrupted between them is completed by its
 //! repetition.
+//!
+//! The signal is also stored as a request, so that a later run with the same id does not take it again.
 
 use futures::FutureExt;
-use quorus_engine::Rejection;
+use quorus_engine::{Rejection, RunUid};
 use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, Refusal};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},
 };
+use quorus_node_state::store::{RequestDigest, id_of_change};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::{Request, Response, Status, transport::Channel};
@@ -33,6 +36,8 @@ pub struct SignalWithStart {
 /// The run that got a signal. This node leads its shard.
 pub struct SignalledRun {
     pub shard: GroupId,
+    /// The run that has the signal. After a repetition, a later run may have its id.
+    pub uid: RunUid,
     /// True if the run was there before the request.
     pub existing: bool,
     /// The violations of policies of which the caller is warned.
@@ -84,6 +89,11 @@ async fn signal_elsewhere(
 /// Carries out a completed request. This node leads the run's shard.
 async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalWithStart) -> Result<SignalledRun, Status> {
     let SignalWithStart { start, signal } = request;
+    let request_id = id_of_change("SignalWithStartRun", &signal.id);
+    let existing = |uid| SignalledRun { shard: led.shard, uid, existing: true, warnings: Vec::new() };
+    if let Some(uid) = taken_by(context, led.shard, start, &request_id)? {
+        return Ok(existing(uid));
+    }
     if check_payload(context, led.shard, request).await.is_err() {
         // The check has read this node's replicas of the shard and of group 0. Both must be up to
         // date before the request is refused.
@@ -92,10 +102,14 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
         check_payload(context, led.shard, request).await?;
     }
     let key = RunKey::new(&start.namespace, &start.run_id);
-    let send = async |permit| ask_run(led, &key, None, Ask::Command(signal.command(&start.principal, true)), Some(permit)).await;
+    let send = async |permit| {
+        // Signals with the same id are the same, whatever their content.
+        let (request_id, digest) = (request_id.clone(), RequestDigest::default());
+        ask_run(led, &key, None, Ask::Change { request_id, digest, command: signal.command(&start.principal, true) }, Some(permit)).await
+    };
     let refused = |refusal: Refusal| run_error(&start.namespace, &start.run_id, &refusal);
     match send(context.admission.change()?).await {
-        Ok(_) => return Ok(SignalledRun { shard: led.shard, existing: true, warnings: Vec::new() }),
+        Ok(answer) => return Ok(existing(answer.uid)),
         Err(Refusal::Rejected(Rejection::UnknownRun | Rejection::RunEnded(_))) => {}
         Err(refusal) => return Err(refused(refusal)),
     }
@@ -107,8 +121,16 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
     // If the run was started, but there is no permit for the signal, an error such as OVERLOADED
     // would say that nothing was done.
     let permit = context.admission.change().map_err(|_| errors::outcome_unknown())?;
-    send(permit).await.map_err(refused)?;
-    Ok(SignalledRun { shard: led.shard, existing: started.existing, warnings: started.warnings })
+    let uid = send(permit).await.map_err(refused)?.uid;
+    Ok(SignalledRun { shard: led.shard, uid, existing: started.existing, warnings: started.warnings })
+}
+
+/// The run that has taken this signal before, unless it was removed.
+fn taken_by(context: &ServiceContext, shard: GroupId, start: &StartRun, request_id: &str) -> Result<Option<RunUid>, Status> {
+    let store = context.store(shard);
+    let known = store.request(&start.namespace, &start.run_id, request_id).map_err(|error| errors::internal(&error))?;
+    let Some(known) = known else { return Ok(None) };
+    Ok(store.run_info(known.uid).map_err(|error| errors::internal(&error))?.map(|_| known.uid))
 }
 
 /// Checks the signal's payload before a run is started. The schema is that of the active run, or of

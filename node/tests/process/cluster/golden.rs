@@ -30,6 +30,9 @@ const LATER_MS: i64 = 3 * 3_600_000;
 /// expire, also on a busy machine: the expected ends name attempts, and some steps have only one.
 const LEASE: &str = "10s";
 
+/// The length of a time up to its minute.
+const MINUTE: usize = "2026-11-24T22:10".len();
+
 /// How the runs of all archives end, and those that came with later formats.
 const ENDS: &str = include_str!("../../golden/ends.txt");
 const ENDS_SINCE_4: &str = include_str!("../../golden/ends-since-4.txt");
@@ -323,6 +326,8 @@ fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
             }
         }
         _ if then == now => {}
+        // A node converts this time to its own clock and back, which may change the milliseconds.
+        (Value::String(then), Value::String(now)) if place.ends_with(".opens_until") && then[..MINUTE] == now[..MINUTE] => {}
         _ => found.push(format!("{place}: it was {then}, now it is {now}")),
     }
 }

@@ -301,7 +301,7 @@ async fn all_approvers_approve_the_values_of_the_first() {
     let arguments = ["runs", "approve", "r", "--as", "ada", "--role", "managers", "-i", "ticket=007", "-i", "fast=true"];
     scenarios::stdout(quorus(&cluster).args(arguments));
     let once = get(&client, "r").await;
-    let expected = r#"{"fast":true,"percent":10,"ticket":"007"}"#;
+    let expected = r#"{"ticket":"007","fast":true,"percent":10}"#;
     assert_eq!(step(&once, "sign_off").approval.as_ref().unwrap().values, expected);
     refused(&client, "r", with("bob", r#"{"ticket": "8"}"#).await, Code::InvalidArgument, "INVALID_ARGUMENT", once.sequence).await;
     with("bob", "").await.unwrap();

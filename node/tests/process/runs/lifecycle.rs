@@ -317,8 +317,19 @@ async fn a_signal_starts_the_run_that_is_not_there_once() {
     let cancel = v1::CancelRunRequest { run_id: "r".into(), ..Default::default() };
     client.cancel_run(cancel).await.unwrap();
     end(&client, "r").await;
-    let late = client.signal_with_start_run(repeated).await.unwrap();
-    assert_eq!((late.existing, late.run.unwrap().run_uid), (true, second.run_uid), "a run that ended has taken it, and nothing is started");
+    let late = client.signal_with_start_run(repeated.clone()).await.unwrap();
+    assert_eq!(
+        (late.existing, &late.run.unwrap().run_uid),
+        (true, &second.run_uid),
+        "a run that ended has taken it, and nothing is started"
+    );
+
+    let start = v1::StartRunRequest { workflow: "release".into(), run_id: "r".into(), ..Default::default() };
+    let next = v1::SignalWithStartRunRequest { start: Some(start), name: "go".into(), ..Default::default() };
+    assert!(!client.signal_with_start_run(next).await.unwrap().existing);
+    let later = client.signal_with_start_run(repeated).await.unwrap();
+    assert_eq!(later.run.unwrap().run_uid, second.run_uid, "the next run with this id does not take it again");
+    assert_eq!(client.get_run(v1::GetRunRequest { run_id: "r".into(), ..Default::default() }).await.unwrap().unread_signals, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

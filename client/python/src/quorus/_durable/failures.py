@@ -33,8 +33,14 @@ def needs_other_code(error: BaseException) -> bool:
     if sys.version_info >= (3, 11) and isinstance(error, BaseExceptionGroup):  # noqa: F821
         return any(map(needs_other_code, error.exceptions))
     if isinstance(error, StepFailed):
-        return isinstance(error, _MISTAKES)
+        # A step that is at most once is not called again, so other code would not help.
+        return isinstance(error, _MISTAKES) and error.retryable
     return isinstance(error, Mistake) or not isinstance(error, TaskError)
+
+
+def blocks_at_once(error: BaseException) -> bool:
+    """True if a repairable function can't catch this error of a step. It can catch the classes of programs."""
+    return isinstance(error, _MISTAKES) and type(error).__module__ == "builtins"
 
 
 def failure_of(error: BaseException) -> TaskError:

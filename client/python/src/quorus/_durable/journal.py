@@ -20,7 +20,7 @@ from typing import Any, NoReturn
 from quorus import _tracing
 from quorus._durable import compat, results, tags, waits
 from quorus._durable.entries import FORMAT, NULL, Entry, Kind, Suspension, Wait, checkpoint_of, fitting, steps_in
-from quorus._durable.failures import class_digest, failure_of, step_failed
+from quorus._durable.failures import blocks_at_once, class_digest, failure_of, step_failed
 from quorus._durable.marks import Mark, Marker, Origin
 from quorus._durable.matching import Call
 from quorus._durable.polling import Polling
@@ -299,6 +299,12 @@ class Journal:
             if isinstance(failure.details, Payload):
                 failure.details = self._job.mask.payload(failure.details)
             mark = call.mark._replace(error=class_digest(error))
+            if self._job.options.repairable and not call.is_once and blocks_at_once(error):
+                # A further call would record the failure, and corrected code could no longer replace it.
+                with self._lock:
+                    self.mistake = self.mistake or step_failed(call.name, failure, mark.error, error)
+                self._ended(call, None, error)
+                return
             self._ended(call, dataclasses.replace(entry, failure=failure, fingerprint=mark.pack(), undo=""), error)
         else:
             self._ended(call, None, error)

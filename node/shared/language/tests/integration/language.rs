@@ -327,6 +327,8 @@ fn the_values_of_an_approval_are_checked_like_other_paths() {
     plan(&format!("{{sequential: true, steps: [{ticket}, {{id: a, set: '${{steps.ok.output.values.ticket}}'}}]}}"));
     let misspelt = workflow(&format!("{{sequential: true, steps: [{ticket}, {{id: a, set: '${{steps.ok.output.values.tikcet}}'}}]}}"));
     assert_eq!(load(&misspelt, "x.yaml").unwrap_err()[0].code, "not-in-schema");
+    let unknown = plan(&format!("{{steps: [{}]}}", ask("{properties: {ticket: {type: string, minLenght: 3}}}")));
+    assert_eq!(unknown.warnings[0].code, "unknown-keyword");
     for schema in ["{ticket: {type: string}}", "{properties: {pin: {writeOnly: true}}}", "{properties: {a: {type: text}}}"] {
         assert_eq!(load(&workflow(&format!("{{steps: [{}]}}", ask(schema))), "x.yaml").unwrap_err()[0].code, "invalid-schema", "{schema}");
     }

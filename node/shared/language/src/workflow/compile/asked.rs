@@ -25,7 +25,6 @@ const SHARING: usize = 16;
 impl Compiler {
     pub(super) fn asked_values(&mut self, path: &str, written: Option<&JsonValue>) -> Option<Arc<AskedValues>> {
         let mut schema = self.json(path, written)?;
-        self.problems.extend(schema_keywords::check(path, &schema, true));
         let validator = match closed(&mut schema).and_then(|()| compiled(&schema, self.size.age)) {
             Ok(validator) => validator,
             Err((message, hint)) => {
@@ -33,6 +32,7 @@ impl Compiler {
                 return None;
             }
         };
+        self.problems.extend(schema_keywords::check(path, &schema, true));
         remove_unfit(path, &mut schema, &mut self.problems);
         let members = json!({"approved_by": {"type": "array"}, "values": schema});
         let output_schema = json!({"type": "object", "properties": members, "additionalProperties": false});
