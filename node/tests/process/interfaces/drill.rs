@@ -315,7 +315,7 @@ fn loops_are_sampled_and_waits_are_answered_or_shortened() {
             json!({"id": "sign_off", "approval": {"approvers": ["ops"], "required": 2}}),
             json!({"id": "go", "signal": {"name": "go"}}),
             json!({"id": "night", "wait": {"until": "2100-01-01T00:00:00Z"}}),
-            json!({"id": "hosts", "for_each": {"in": "${steps.go.output}", "stagger": "1h", "steps": [patch]}}),
+            json!({"id": "hosts", "for_each": {"in": "${steps.go.output}", "stagger": "1h", "max_parallel": 1, "steps": [patch]}}),
             with(good("rarely"), &["if"], json!("false")),
         ],
     );
