@@ -1,7 +1,7 @@
 //! Says what the change of a trigger or a schedule will set off. `quorus apply` and `quorus diff` show that beforehand.
 
 use quorus_engine::Timestamp;
-use quorus_language::{Problem, applying::SETS_OFF};
+use quorus_language::{Problem, applying};
 use quorus_node_request::definitions::{schedule::Definition, timing::rfc3339};
 use quorus_proto::{
     log::{StoredSchedule, StoredTrigger},
@@ -9,7 +9,7 @@ use quorus_proto::{
 };
 
 fn note(path: &str, message: impl Into<String>) -> Problem {
-    Problem::error(path, SETS_OFF, message).as_warning()
+    Problem::error(path, applying::SETS_OFF, message).as_warning()
 }
 
 /// `old` is the trigger that `new` replaces, and differs from it.

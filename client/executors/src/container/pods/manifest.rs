@@ -340,7 +340,8 @@ mod tests {
     fn the_copies_of_a_pod_fit_a_quota_and_have_the_network_of_a_mesh() {
         let with = json!({"image": "debian", "results": {"a": {"path": "/tmp/a"}}, "cpu": {"request": 0.1, "limit": 2}, "memory": "64MiB"});
         let pod = pod("spec: {containers: [{name: step, volumeMounts: [{name: own, mountPath: /tmp}]}]}", with);
-        let (step, store) = (&pod["spec"]["initContainers"][0], &pod["spec"]["containers"][0]);
+        let (step, store) = (&pod["spec"]["initContainers"][1], &pod["spec"]["containers"][0]);
+        assert_eq!(pod["spec"]["initContainers"][0]["name"], KEEP);
         let requests = json!({"cpu": "100m", "memory": "67108864"});
         assert_eq!(step["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "67108864"}}));
         assert_eq!(store["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "268435456"}}));

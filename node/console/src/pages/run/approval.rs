@@ -294,7 +294,7 @@ mod tests {
         let second = page(r#"{"ticket":"<OPS-7>"}"#);
         assert!(second.contains("&lt;OPS-7&gt;") && !second.contains("input.ticket"), "{second}");
         let read = |form| read_values(&schema, &Params::parse(form));
-        assert_eq!(read("input.ticket=7&input.percent=5").unwrap().data, r#"{"percent":5,"ticket":"7"}"#);
+        assert_eq!(read("input.ticket=7&input.percent=5").unwrap().data, r#"{"ticket":"7","percent":5}"#);
         assert_eq!(read("input.percent=51").unwrap_err().keys().collect::<Vec<_>>(), ["input.percent", "input.ticket"]);
     }
 

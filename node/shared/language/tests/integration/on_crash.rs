@@ -30,7 +30,7 @@ fn steps_compensations_and_templates_get_it() {
 #[test]
 fn shipped_templates_have_it_and_need_only_format_5() {
     let spec = "steps: [{id: a, use: quorus/sqlite, with: {database: d, sql: s}}, {id: b, use: quorus/postgres-execute, with: {sql: s}}, \
-                {id: c, use: quorus/terraform, with: {folder: f, approvers: [r]}}]";
+                {id: c, needs: [b], use: quorus/terraform, with: {folder: f, approvers: [r]}}]";
     assert_eq!(once(spec), ("a-sqlite3 b-psql c-apply".into(), 5));
     assert!(load(spec).warnings.is_empty());
 }
@@ -55,7 +55,7 @@ fn steps_that_only_seem_to_run_once_get_a_warning() {
         let warnings = load(&format!("steps: [{{id: a, {fields}}}]")).warnings;
         assert_eq!(warnings.iter().filter(|warning| warning.code == "may-repeat").count(), count, "{fields}");
     }
-    let inherited = load("defaults: {retry: {max_attempts: 1}}, steps: [{id: a, task: {type: t}}, {id: b, task: {type: t}}]");
+    let inherited = load("defaults: {retry: {max_attempts: 1}}, steps: [{id: a, task: {type: t}}, {id: b, needs: [a], task: {type: t}}]");
     assert_eq!(inherited.warnings.len(), 1, "a default is reported once");
 }
 
