@@ -105,6 +105,7 @@ def test_any_method_can_be_called_and_people_decide(quorus_cluster, name):
         asking.add("call", http={"url": "http://127.0.0.1:1"}, if_="false", errors=[{"if_": "true", "type": "Mine"}])
         schema = {"properties": {"percent": {"type": "integer"}}}
         asking.output = asking.add("sign", approval={"approvers": ["managers"], "input_schema": schema}).output
+        client.apply(asking)
         run = client.start(asking)
         run.approve("sign", values={"percent": 5})
         assert run.result()["values"] == {"percent": 5}

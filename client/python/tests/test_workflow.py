@@ -344,7 +344,7 @@ DERIVED = {"timeout_expression", "from_parameters"}
     [
         (fields.Retry, v1.RetryPolicy, set()),
         (fields.AnyStepFields, v1.Step, {"id", "needs", "group", "for_each", "repeat", "use", *DERIVED}),
-        (fields.CompensationFields, v1.Compensation, {"with", "task", "http", "gate", "emit"}),
+        (fields.CompensationFields, v1.Compensation, {"with", "task", "http", "gate", "emit", "use", "group"}),
         (fields.SpecFields, v1.WorkflowSpec, {"steps", "finally", "on_attention", "templates"}),
         (trigger.TriggerFields, v1.TriggerSpec, set()),
         (trigger.Poll, v1.Poll, set()),

@@ -350,7 +350,7 @@ export class Journal {
       const failed = { open, entry: { ...entry, endedMs: this.#recorder.now() }, error };
       if (open.request.atMostOnce) this.#finalErrors.add(error);
       // A further call would record a mistake, and corrected code could no longer replace it.
-      const mayBlock = this.#recorder.flags.repairable && !open.request.atMostOnce;
+      const mayBlock = open.entry.repairable && !open.request.atMostOnce;
       if (mayBlock && error instanceof StepFailed && blocks(error)) this.#refuse(open.answer, this.fail(error));
       else this.#holdUntilAwaited(failed);
     }
