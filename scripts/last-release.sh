@@ -66,6 +66,8 @@ suite_python() {
     todays scripts/{python,runtime,conda}.sh client/python/{src,pyproject.toml,requirements-dev.txt}
     without_python_test test_package.py::test_the_version_is_that_of_the_programs "it expects the number of the release"
     without_python_test test_package.py::test_the_descriptors_are_those_of_the_api "it expects a copy of the release's API"
+    without_python_test 'test_workflow.py::test_the_typed_fields_are_those_of_the_language[CompensationFields' \
+        "it lists all kinds of compensations, and there are new ones"
     without_lines client/python/tests/test_play.py 'assert play(twice)' "two waits at once are no longer refused"
     "$old/scripts/python.sh" test
 }
