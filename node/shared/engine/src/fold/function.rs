@@ -52,7 +52,7 @@ pub(super) fn journaled(state: &mut StepState, seq: u64, attempt: u32, entry: &J
                 (state.status, state.due, state.child, state.failure) = (StepStatus::Pending, None, None, None);
             }
         }
-        JournalKind::Stop => journal.is_tidying = true,
+        JournalKind::Stop => (journal.is_tidying, state.child) = (true, None),
     }
 }
 

@@ -173,10 +173,15 @@ impl<'d> Decider<'_, 'd, '_> {
     pub(in crate::decide) fn child_of_function_ended(&mut self, instance: &Instance<'d>, ended: Ended<'_>) {
         let Some(child) = self.draft.current(instance).and_then(|state| state.child.clone()) else { return };
         let (value, failure) = ended.for_function();
+        let has_failed = failure.is_some();
         let answer = |entry: &mut JournalEntry| (entry.child_run_id, entry.value, entry.failure) = (child.run_id.clone(), value, failure);
         let Some(reason) = &child.cancel else { return self.wake_function(instance, answer) };
-        self.end_wait(instance, answer);
-        if !instance.undoes && self.is_stopping(instance) {
+        let is_cancelled = !instance.undoes && self.is_stopping(instance);
+        // The call stays open for a function that tidies up. Otherwise its first step after it would get the cancellation.
+        if !(is_cancelled && has_failed && self.journal_of(instance).is_some_and(|journal| journal.tidies_up)) {
+            self.end_wait(instance, answer);
+        }
+        if is_cancelled {
             self.end(instance, End::of(StepStatus::Cancelled));
         } else {
             self.fail_step(instance, Failure { non_retryable: true, ..reserved(failure_type::STEP_TIMEOUT, reason) });
