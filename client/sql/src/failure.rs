@@ -1,8 +1,8 @@
 //! Why the statements have failed, in the form in which the worker takes it.
 
-use std::{env, error::Error, fmt::Write as _, fs, io, iter};
+use std::{env, error::Error, fmt::Write as _, fs, io, iter, path::Path};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The database's message may repeat a long value.
 const MESSAGE_CHARS_MAX: usize = 2000;
@@ -84,12 +84,8 @@ impl Failure {
         if is_refusal { self } else { Self { kind: Kind::InDoubt, ..self.after_changes() } }
     }
 
-    pub(crate) fn details(&self) -> Value {
-        json!({"code": self.code, "line": self.line})
-    }
-
-    /// Writes the failure to stderr, and to the file that the worker reads.
-    pub(crate) fn report(&self) {
+    /// Writes the failure to stderr, and to the files that the worker reads.
+    pub(crate) fn report(&self, results: Option<&Path>) {
         let mut message = self.line.map(|line| format!("line {line}: ")).unwrap_or_default() + &self.message;
         if let Some(code) = &self.code {
             let _ = write!(message, " ({code})");
@@ -112,7 +108,9 @@ impl Failure {
         };
         let retryable = matches!(self.kind, Kind::Conflict | Kind::Unavailable) && !self.may_have_changed;
         let told = json!({"type": name, "message": message, "retryable": retryable, "nothing_done": !self.may_have_changed});
-        if let Some(Err(error)) = env::var_os("QUORUS_FAILURE").map(|path| fs::write(path, told.to_string())) {
+        let named = env::var_os("QUORUS_FAILURE").map(|path| fs::write(path, told.to_string()));
+        let code = results.zip(self.code.as_ref()).map(|(folder, code)| fs::write(folder.join("code"), code));
+        for error in [named, code].into_iter().flatten().filter_map(Result::err) {
             eprintln!("the failure can't be written for the worker: {error}");
         }
     }

@@ -1,7 +1,7 @@
 //! `quorus-sql`: executes the statements of the template `quorus/sql` in PostgreSQL, MySQL or SQLite (ADR 0147).
 //!
-//! It reads the template's parameters from stdin, as JSON. The answer is the result `answer` of its step, or stdout if it is started
-//! by hand. What it says on stderr is the step's log.
+//! It reads the template's parameters from stdin, as JSON. Each member of the answer is a result of its step. Started by hand, it
+//! prints the answer. What it says on stderr is the step's log.
 //!
 //! - `address` reads `database`. `script` splits `sql` into statements with bound parameters, from the `tokens` of the dialect.
 //! - `postgres`, `mysql` and `sqlite` execute them. `answer` collects the rows, whose values are `cell`s.
@@ -20,7 +20,11 @@ mod server;
 mod sqlite;
 mod tokens;
 
-use std::{env, fs, io, path::Path, process::ExitCode};
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::Parser;
 use serde::Deserialize;
@@ -58,9 +62,12 @@ struct Request {
 #[expect(clippy::print_stdout, reason = "the answer of the program")]
 fn main() -> ExitCode {
     Args::parse();
-    let written = run().and_then(|answer| match env::var_os("QUORUS_RESULTS") {
-        Some(folder) => fs::write(Path::new(&folder).join("answer"), answer.to_string())
-            .map_err(|error| Failure::new(Kind::InDoubt, format!("the statements are done, but their answer can't be written: {error}"))),
+    let results = env::var_os("QUORUS_RESULTS").map(PathBuf::from);
+    let written = run().and_then(|answer| match &results {
+        Some(folder) => (["rows", "count", "changed"]
+            .into_iter()
+            .try_for_each(|name| fs::write(folder.join(name), answer[name].to_string())))
+        .map_err(|error| Failure::new(Kind::InDoubt, format!("the statements are done, but their answer can't be written: {error}"))),
         None => {
             println!("{answer}");
             Ok(())
@@ -69,8 +76,7 @@ fn main() -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            println!("{}", failure.details());
-            failure.report();
+            failure.report(results.as_deref());
             ExitCode::FAILURE
         }
     }

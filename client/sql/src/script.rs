@@ -163,6 +163,10 @@ fn refusal(dialect: Dialect, mode: Mode, statement: &[Placed]) -> Option<String>
         _ if controls && mode == Mode::Separate => {
             format!("with `transaction: false`, each statement is committed by itself; remove this `{first}`")
         }
+        _ if matches!(first, "begin" | "start") && (has(statement, "isolation") || has(statement, "read")) => {
+            "all statements are one transaction; give its options with `read_only: true`, or with `set transaction` in PostgreSQL"
+                .to_owned()
+        }
         _ if controls => format!("all statements are one transaction; remove this `{first}`, or use a step for each transaction"),
         Dialect::Postgres if first == "copy" && (has(statement, "stdin") || has(statement, "stdout")) => {
             "`copy` can't read from the worker or write to it; use `insert` with parameters, or `select` with `file`".to_owned()
@@ -173,6 +177,9 @@ fn refusal(dialect: Dialect, mode: Mode, statement: &[Placed]) -> Option<String>
         }
         _ if mode == Mode::Separate => return None,
         Dialect::Sqlite if sets_foreign_keys(statement) => "`pragma foreign_keys` only has an effect as the first statement".to_owned(),
+        Dialect::Mysql if mode == Mode::ReadOnly && has(statement, "into") && (has(statement, "outfile") || has(statement, "dumpfile")) => {
+            "this writes a file on the server; remove `read_only`, or get the rows with `file`".to_owned()
+        }
         Dialect::Mysql if !mysql_can_undo(statement) && mode == Mode::ReadOnly => {
             format!("a statement that begins with `{first}` is no query; correct it, or remove `read_only`")
         }
@@ -203,6 +210,10 @@ fn bind<'p>(
         let around = match value {
             Value::Array(list) if follows_in(2) && is_mark(index - 1, '(') && is_mark(index + 1, ')') => Some((list, index - 2, index + 1)),
             Value::Array(list) if follows_in(1) => Some((list, index - 1, index)),
+            Value::Array(_) if is_element_of_in(statement, index) => {
+                let message = format!("the list `:{name}` must stand alone, as `in (:{name})`; add other values to it in `parameters`");
+                return Err(Failure::mistake(message).at(line_at(sql, range.start)));
+            }
             _ => None,
         };
         let mut place = range.clone();
@@ -227,7 +238,10 @@ fn bind<'p>(
             }
         } else {
             values.push(value);
-            "?".to_owned()
+            let is_operand = [index.wrapping_sub(1), index + 1].into_iter().any(|at| "+-*/%".chars().any(|mark| is_mark(at, mark)));
+            // MySQL would calculate with a text as with a double.
+            let digits = value.as_str().filter(|_| dialect == Dialect::Mysql && is_operand).and_then(decimal_digits);
+            digits.map_or("?".to_owned(), |(all, scale)| format!("cast(? as decimal({all}, {scale}))"))
         };
         text += &sql[copied..place.start];
         text += &placeholder;
@@ -235,6 +249,26 @@ fn bind<'p>(
     }
     text += &sql[copied..statement[statement.len() - 1].1.end];
     Ok(Statement { text, values, line, verb: verb(statement).to_owned() })
+}
+
+/// True if the token is one of the values between the brackets after `in`.
+fn is_element_of_in(statement: &[Placed], index: usize) -> bool {
+    let mark = |at: usize| if let Some((Token::Mark(mark), _)) = statement.get(at) { *mark } else { ' ' };
+    let mut depth = 0;
+    let open = (0..index).rev().find(|at| {
+        depth += i32::from(mark(*at) == ')') - i32::from(mark(*at) == '(');
+        depth < 0
+    });
+    let before = open.and_then(|open| (0..open).rev().find(|at| mark(*at) != '('));
+    matches!((mark(index.wrapping_sub(1)), mark(index + 1)), ('(' | ',', ')' | ',')) && before.is_some_and(|at| word(statement, at) == "in")
+}
+
+/// The digits of a decimal, in all and after its point, if MySQL has a type for it.
+fn decimal_digits(text: &str) -> Option<(usize, usize)> {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let (all, is_digits) = (whole.len() + fraction.len(), whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()));
+    (is_digits && (1..=65).contains(&all) && fraction.len() <= 30).then_some((all, fraction.len()))
 }
 
 /// The integer that a parameter is, also if an expression has made it `12.0`.

@@ -27,7 +27,8 @@ pub(super) fn bind<'q>(query: Query<'q>, value: &Value) -> Query<'q> {
 }
 
 pub(super) fn cell(row: &MySqlRow, index: usize) -> Result<Cell, Box<dyn Error>> {
-    let Some(bytes) = row.try_get_unchecked::<Option<&[u8]>, _>(index)? else { return Ok(Cell::Null) };
+    // For an `Option`, the driver would take the date `0000-00-00` for null.
+    let Ok(bytes) = row.try_get_unchecked::<&[u8], _>(index) else { return Ok(Cell::Null) };
     let of = row.column(index).type_info();
     Ok(match of.name() {
         // `BOOLEAN` is `TINYINT(1)`, which can hold other numbers.

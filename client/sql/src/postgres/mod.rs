@@ -92,7 +92,7 @@ fn config(address: &Address, password: &str) -> Result<(Config, TlsMode), Failur
 async fn separately(client: &mut Client, script: &Script<'_>, answer: &mut Answer) -> Result<(), Failure> {
     for statement in &script.statements {
         let work = async {
-            let prepared = prepare(client, statement).await?;
+            let prepared = prepare(client, statement, false).await?;
             if prepared.columns().is_empty() {
                 return answer.end(statement, client.execute_raw(&prepared, bound(statement)).await?);
             }
@@ -107,7 +107,7 @@ async fn separately(client: &mut Client, script: &Script<'_>, answer: &mut Answe
 }
 
 async fn execute(transaction: &Transaction<'_>, statement: &Statement<'_>, answer: &mut Answer) -> Result<(), Failure> {
-    let prepared = prepare(transaction.client(), statement).await?;
+    let prepared = prepare(transaction.client(), statement, true).await?;
     if prepared.columns().is_empty() {
         answer.end(statement, transaction.execute_raw(&prepared, bound(statement)).await?)
     } else {
@@ -119,14 +119,50 @@ fn bound<'s>(statement: &'s Statement<'_>) -> Vec<Bound<'s>> {
     statement.values.iter().map(|value| Bound(value)).collect()
 }
 
-async fn prepare(client: &Client, statement: &Statement<'_>) -> Result<tokio_postgres::Statement, Failure> {
-    client.prepare(&statement.text).await.map_err(|error| {
+/// Without a type, the server would take both numbers in `:a > :b` for texts. So each number and boolean has its own type, unless its
+/// place refuses that, as in `name = :number`.
+async fn prepare(client: &Client, statement: &Statement<'_>, in_transaction: bool) -> Result<tokio_postgres::Statement, Failure> {
+    let own: Vec<Type> = statement.values.iter().map(|value| values::literal_type(value)).collect();
+    let mut types = vec![Type::UNKNOWN; own.len()];
+    if own != types {
+        if let Some(prepared) = try_prepare(client, (statement, &own), in_transaction).await? {
+            return Ok(prepared);
+        }
+        for (index, own) in own.into_iter().enumerate().filter(|(_, own)| *own != Type::UNKNOWN) {
+            types[index] = own;
+            if try_prepare(client, (statement, &types), in_transaction).await?.is_none() {
+                types[index] = Type::UNKNOWN;
+            }
+        }
+    }
+    client.prepare_typed(&statement.text, &types).await.map_err(|error| {
         let before = match error.as_db_error().and_then(|error| error.position()) {
             Some(ErrorPosition::Original(position)) => (*position as usize).saturating_sub(1),
             _ => 0,
         };
         Failure::from(error).at(statement.line + statement.text.chars().take(before).filter(|c| *c == '\n').count())
     })
+}
+
+/// `None` if the server finds a mistake in the statement. The transaction then goes on.
+async fn try_prepare(
+    client: &Client,
+    (statement, types): (&Statement<'_>, &[Type]),
+    in_transaction: bool,
+) -> Result<Option<tokio_postgres::Statement>, Failure> {
+    if in_transaction {
+        client.batch_execute("savepoint quorus_types").await?;
+    }
+    let prepared = match client.prepare_typed(&statement.text, types).await {
+        Err(error) if error.code().is_some_and(|code| code.code().starts_with("42")) => None,
+        prepared => Some(prepared?),
+    };
+    if in_transaction {
+        client
+            .batch_execute(if prepared.is_some() { "release quorus_types" } else { "rollback to quorus_types; release quorus_types" })
+            .await?;
+    }
+    Ok(prepared)
 }
 
 async fn fetch(

@@ -32,6 +32,17 @@ impl ToSql for Bound<'_> {
     to_sql_checked!();
 }
 
+/// The type that the value would have if it stood in the statement.
+pub(super) fn literal_type(value: &Value) -> Type {
+    match value {
+        Value::Bool(_) => Type::BOOL,
+        Value::Number(number) => {
+            number.as_i64().map_or(Type::NUMERIC, |int| if i32::try_from(int).is_ok() { Type::INT4 } else { Type::INT8 })
+        }
+        _ => Type::UNKNOWN,
+    }
+}
+
 fn is_json(of: &Type) -> bool {
     matches!(*of, Type::JSON | Type::JSONB)
 }

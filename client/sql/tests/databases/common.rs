@@ -30,6 +30,11 @@ fn values_arrive_as_they_are(db: &Database) {
     assert_eq!(ids("id in (:list)", json!([])), json!([]));
     assert_eq!(ids("id > 1 and id not in (:list)", json!([])), json!([{"id": 2}]));
     assert_eq!(ids("note = :list", json!("' or '' = '")), json!([]));
+    for sql in ["delete from notes where id not in (:list, 4)", "select 1 from notes where id in ((:list))"] {
+        db.given(json!({"list": [1, 2]})).fails(sql, "SqlError", "must stand alone");
+    }
+    let numbers = db.given(json!({"a": 9, "b": 1000, "c": 8.0}));
+    assert_eq!(numbers.rows("select id, id / :c as part from notes where :a < :b and id = 2"), json!([{"id": 2, "part": 0.25}]));
 }
 
 fn statements_have_their_effect_together(db: &Database) {
@@ -78,7 +83,7 @@ fn rows_become_files(db: &Database) {
     assert_eq!(db.answer("select * from notes")["count"], 3);
     let answer = db.with("file", "rows.jsonl").answer(&large);
     let lines: Vec<Value> = answer["text"].as_str().unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!((lines.len(), &answer["count"], answer.get("rows")), (10_000, &json!(10_000), None));
+    assert_eq!((lines.len(), &answer["count"], &answer["rows"]), (10_000, &json!(10_000), &Value::Null));
     assert_eq!(lines.iter().map(|row| row["i"].as_u64().unwrap()).sum::<u64>(), 505_000);
 }
 

@@ -94,8 +94,9 @@ impl Call {
     fn end(self) -> Result<Value, Value> {
         let output = self.0.wait_with_output().unwrap();
         let read = |name: &str| fs::read_to_string(self.1.path().join(name)).ok();
-        let told = read(if output.status.success() { "answer" } else { "failure" });
-        let mut told: Value = serde_json::from_str(&told.unwrap_or_else(|| panic!("{output:?}"))).unwrap();
+        let value = |name: &str| serde_json::from_str::<Value>(&read(name).unwrap_or_else(|| panic!("{output:?}"))).unwrap();
+        let answer = || ["rows", "count", "changed"].into_iter().map(|name| (name, value(name))).collect();
+        let mut told = if output.status.success() { answer() } else { value("failure") };
         told["log"] = json!(String::from_utf8_lossy(&output.stderr));
         told["text"] = json!(read("rows.csv").or_else(|| read("rows.jsonl")));
         if output.status.success() { Ok(told) } else { Err(told) }

@@ -33,6 +33,8 @@ fn types(db: &Database) {
         ("year", json!(2027)),
         ("date", json!("2027-01-05")),
         ("datetime", json!("2027-01-05T00:00:00")),
+        ("datetime", json!("0000-00-00T00:00:00")),
+        ("datetime", json!(null)),
         ("timestamp(6) null", json!("2027-01-05T12:30:01.25")),
         ("time(6)", json!("-100:02:03.5")),
         ("varchar(9) collate utf8mb4_bin", json!("é🙂")),
@@ -52,6 +54,8 @@ fn statements(db: &Database) {
     db.fails("delete from notes;\ncreate table more (a int)", "SqlError", "line 2: MySQL can't roll back");
     db.with("read_only", true).fails("drop table notes", "SqlError", "no query");
     db.fails("delete from notes; select row_count()", "SqlError", "`changed`");
+    db.with("read_only", true).fails("select 1 into outfile 'a'", "SqlError", "writes a file");
+    assert_eq!(db.given(json!({"d": "1.123456789012345679"})).rows("select 2 + :d as d"), json!([{"d": "3.123456789012345679"}]));
     db.fails("select ?", "SqlError", "`:name`");
     db.with("transaction", false).answer(
         "create table old (a int) engine MyISAM;

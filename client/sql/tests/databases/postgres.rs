@@ -50,6 +50,11 @@ fn types(db: &Database) {
     let given = json!({"a": [ODD, null, "NULL", ""], "b": {"x": [ODD]}, "c": "1.123456789012345678", "d": "00ff", "e": false, "f": 12});
     let select = "select :a::text[] a, :b::jsonb b, :c::numeric c, decode(:d, 'hex') d, :e::bool e, :f + 0 f";
     assert_eq!(db.given(given.clone()).rows(select), json!([given]));
+    let numbers = db.given(json!({"a": 10, "b": 9, "i": 1, "yes": true, "seven": 7}));
+    let select = "select greatest(:a, :b) a, '[5, 6]'::jsonb -> :i b, :yes c where '7'::text = :seven";
+    for db in [numbers.clone(), numbers.with("transaction", false)] {
+        assert_eq!(db.rows(select), json!([{"a": 10, "b": 6, "c": true}]));
+    }
 }
 
 fn statements(db: &Database) {

@@ -36,10 +36,10 @@ spec:
           read_only: "${input.read_only}"
           transaction: "${input.transaction}"
           file: "${input.file}"
-        results: {answer: {json: true}}
+        results: {rows: {json: true}, count: {json: true}, changed: {json: true}, code: {default: ""}}
         files: {out: "${input.file == '' ? [] : [input.file]}"}
   output:
-    rows: "${input.file == '' ? steps.sql.output.results.answer.rows : null}"
-    count: "${steps.sql.output.results.answer.count}"
-    changed: "${steps.sql.output.results.answer.changed}"
+    rows: "${steps.sql.output.results.rows}"
+    count: "${steps.sql.output.results.count}"
+    changed: "${steps.sql.output.results.changed}"
     file: "${input.file == '' ? null : steps.sql.output.files[input.file]}"

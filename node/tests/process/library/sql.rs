@@ -35,6 +35,12 @@ async fn sql_gives_rows_and_files_and_retries_only_outages() {
     let id = site.begin_spec(&json!({"steps": steps, "output": "${steps.print.output.stdout}"}), &json!({}));
     assert_eq!(output_of(&site.ends(&id, RunStatus::Succeeded).await), "n\n3\n");
 
+    let rule = json!({"errors": [{"if": "error.details.results.code == '1'", "type": "Named"}]});
+    let named =
+        json!({"id": "it", "use": {"name": "quorus/sql", "defaults": rule}, "with": {"database": database, "sql": "delete from ordres"}});
+    let id = site.begin_spec(&json!({"steps": [named]}), &json!({}));
+    assert_eq!(site.ends(&id, RunStatus::Failed).await.failure.unwrap().r#type, "Named");
+
     let closed = format!("postgresql://ann@127.0.0.1:{}/shop", reserved_port());
     for (database, kind, text, attempts) in
         [(database, "SqlError", "line 1: no such table: ordres", 1), (closed, "SqlUnavailable", "refused", 2)]
