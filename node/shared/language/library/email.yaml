@@ -53,11 +53,12 @@ spec:
               /^< [45][0-9][0-9]( |$)/ && to != "" { printf "%s%s (%s)", (n++ ? ", " : ""), to, substr($0, 3) }')
             reply=$(tr -d '\r' <"$work/dialog" | awk '/^> QUIT/ { exit } /^< [0-9][0-9][0-9]( |$)/ { last = substr($0, 3) } END { print last }')
           }
-          fail() { # fail TYPE RETRYABLE MESSAGE
+          fail() { # fail CAUSE RETRYABLE MESSAGE
             printf '%s\n' "$3" >&2
             text=$(printf '%.8000s' "$3" | LC_ALL=C tr -c ' -~' '?' | sed 's/[\\"]/\\&/g')
             [ "$${#3}" -le 8000 ] || text="$text ... (the log has the rest)"
-            [ -z "$QUORUS_FAILURE" ] || printf '{"type": "%s", "retryable": %s, "message": "%s"}' "$1" "$2" "$text" >"$QUORUS_FAILURE"
+            printf '%s' "$1" >"$QUORUS_RESULTS/cause"
+            [ -z "$QUORUS_FAILURE" ] || printf '{"retryable": %s, "message": "%s"}' "$2" "$text" >"$QUORUS_FAILURE"
             exit $((code ? code : 1))
           }
           send
@@ -76,3 +77,4 @@ spec:
           case $reply in [45]*) fail MailRefused $retryable "$cause; the server answered $reply" ;; esac
           printf '%s\n' "$cause" >&2
           exit $code
+        results: {cause: {default: ""}}

@@ -29,10 +29,11 @@ spec:
           LOGIN_TOKEN: "${input.token}"
         command: |
           work=$PWD tree=$QUORUS_OUT/source
-          fail() { # fail TYPE RETRYABLE MESSAGE
+          fail() { # fail CAUSE RETRYABLE MESSAGE
             printf '%s\n' "$3" >&2
             text=$(printf '%s' "$3" | tr '\000-\037' ' ' | sed 's/[\\"]/\\&/g')
-            [ -z "$QUORUS_FAILURE" ] || printf '{"type": "%s", "retryable": %s, "message": "%s"}' "$1" "$2" "$text" >"$QUORUS_FAILURE"
+            printf '%s' "$1" >"$QUORUS_RESULTS/cause"
+            [ -z "$QUORUS_FAILURE" ] || printf '{"retryable": %s, "message": "%s"}' "$2" "$text" >"$QUORUS_FAILURE"
             exit 1
           }
           # The last line of git is mostly advice. An earlier one has the cause.
@@ -45,8 +46,8 @@ spec:
               *'Authentication failed'* | *'could not read Username'* | *'Permission denied ('*) fail GitLogin false "$cause" ;;
               *'find remote ref'* | *'not our ref'*) fail GitNotFound true "$cause; give a branch, a tag, or the full hash of a commit" ;;
               *'not found'* | *'does not appear to be'*) fail GitNotFound true "$cause" ;;
-              '') fail ExitCode true "git failed: $(tail -n 1 "$work/said")" ;;
-              *) fail ExitCode true "$cause" ;;
+              '') fail Other true "git failed: $(tail -n 1 "$work/said")" ;;
+              *) fail Other true "$cause" ;;
             esac
           }
           # This removes the line break that ends the output of a command.
@@ -106,7 +107,7 @@ spec:
           fi
           find . -name .git -prune -exec rm -rf {} +
           echo "$commit" >"$QUORUS_RESULTS/commit"
-        results: {commit: {}, submodules: {default: ""}}
+        results: {commit: {}, submodules: {default: ""}, cause: {default: ""}}
         files: {out: [source]}
   output:
     commit: "${steps.fetch.output.results.commit}"

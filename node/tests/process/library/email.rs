@@ -40,7 +40,7 @@ async fn an_email_arrives_as_it_was_written_and_only_at_its_recipients() {
 
     let plain = with(&mail, &json!({"server": format!("smtp://127.0.0.1:{plain_port}"), "user": "", "password": ""}));
     site.fails("email", &plain, "STARTTLS").await;
-    site.fails("email", &with(&mail, &json!({"password": "wrong\nversion\n"})), "MailLogin").await;
+    site.fails("email", &with(&mail, &json!({"password": "wrong\nversion\n"})), r#"ExitCode "MailLogin""#).await;
     site.fails("email", &with(&mail, &json!({"to": ["a@example.org\nBcc: b@example.org"]})), "to[0]").await;
     assert_eq!(received().len(), cases.len());
     site.output("email", &with(&plain, &json!({"tls": false}))).await;
@@ -53,7 +53,7 @@ async fn an_email_arrives_as_it_was_written_and_only_at_its_recipients() {
         (json!(["a@b.test", "busy@b.test"]), None, json!([["a@b.test", "busy@b.test"]])),
     ] {
         let (before, status) = (received().len(), if failure.is_some() { RunStatus::Failed } else { RunStatus::Succeeded });
-        let told = format!("{:?}", site.retried("email", &with(&mail, &json!({"to": to})), status).await.failure);
+        let told = super::told(&site.retried("email", &with(&mail, &json!({"to": to})), status).await);
         assert!(failure.is_none_or(|kind| told.contains(kind) && told.contains("gone@b.test (550 no")), "{told}");
         assert_eq!(received()[before..].iter().map(|mail| mail["to"].clone()).collect::<Value>(), reached);
     }

@@ -101,9 +101,12 @@ async fn a_checkout_has_the_files_of_one_commit_and_leaves_no_token() {
     for (parameters, cause) in
         [(at(&local, &commits[0][..8]), "the full hash"), (json!({"repository": site.path("none")}), "none' does not appear")]
     {
-        let told = format!("{:?}", site.retried("git-checkout", &parameters, RunStatus::Failed).await.failure);
+        let told = super::told(&site.retried("git-checkout", &parameters, RunStatus::Failed).await);
         assert!(told.contains("GitNotFound") && told.contains(cause), "{told}");
     }
+    let step = json!({"id": "it", "use": "quorus/git-checkout", "with": at(&local, "a b"), "continue_on_error": ["ExitCode"]});
+    let id = site.begin_spec(&json!({"steps": [step], "output": "${steps.it.error.details.results.cause}"}), &json!({}));
+    assert_eq!(crate::examples::scenarios::output_of(&site.ends(&id, RunStatus::Succeeded).await), "GitInvalid");
     site.fails("git-checkout", &json!({"repository": "--dry-run"}), "'--dry-run'").await;
 }
 
@@ -148,7 +151,7 @@ async fn only_the_server_of_the_repository_gets_the_token_also_for_submodules() 
 
     commit(&origin, &[(".gitmodules", &modules(&other))]);
     for parameters in [whole, with(&remote, &json!({"repository": format!("{moved}/shop.git")}))] {
-        site.fails("git-checkout", &parameters, "GitLogin").await;
+        site.fails("git-checkout", &parameters, r#"ExitCode "GitLogin""#).await;
         let logins = std::mem::take(&mut *logins.lock());
         assert!(!logins.is_empty() && !logins.contains(&true), "{parameters}: {logins:?}");
     }

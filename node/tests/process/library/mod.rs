@@ -109,10 +109,17 @@ impl Site {
     /// Executes a template that must fail, with this text in its failure or its log.
     async fn fails(&self, template: &str, parameters: &Value, expected: &str) {
         let id = self.begin(template, parameters, &[]);
-        let failure = self.ends(&id, RunStatus::Failed).await.failure.unwrap();
-        let told = format!("{}: {}\n{}", failure.r#type, failure.message, self.cli(&["runs", "logs", &id]));
+        let told = format!("{}\n{}", told(&self.ends(&id, RunStatus::Failed).await), self.cli(&["runs", "logs", &id]));
         assert!(told.contains(expected), "{parameters}: no `{expected}` in {told}");
     }
+}
+
+/// The type of a run's failure, the result `cause` of its failed command, and its message.
+fn told(run: &quorus_proto::v1::Run) -> String {
+    let mut details =
+        run.steps.iter().filter_map(|step| serde_json::from_slice::<Value>(&step.failure.as_ref()?.details.as_ref()?.data).ok());
+    let failure = run.failure.clone().unwrap_or_default();
+    format!("{} {}: {}", failure.r#type, details.next().unwrap_or_default()["results"]["cause"], failure.message)
 }
 
 /// The members of `base`, and those of `changed` in their place.
