@@ -129,6 +129,14 @@ def test_values_are_decrypted(case):
         assert json.loads(cipher.decrypt(payload(case["encrypted"])).data) == json.loads(case["plain"])
 
 
+@cases(ENCRYPTION["misspelt"])
+def test_a_misspelt_field_is_warned_of_once(case, caplog):
+    cipher = cipher_of(quorus.Encryption(ENCRYPTION["keys"], fields=case["fields"]))
+    for _ in range(2):
+        cipher.encrypt(payload(case["plain"]))
+    assert [record.args[1] for record in caplog.records] == case["meant"]
+
+
 @cases(ENCRYPTION["bad_keys"])
 def test_bad_keys_are_refused(case):
     with pytest.raises(quorus.EncryptionError):

@@ -4,6 +4,7 @@ import { createCipheriv, createDecipheriv, createHmac, randomBytes } from "node:
 import { type Environment, readText, splitList } from "./environment.js";
 import { ConfigurationError, EncryptionError } from "./errors.js";
 import { type Json, parseJson, stringifyJson } from "./json.js";
+import { Spelling } from "./misspelt.js";
 import { asBuffer, type Encoded, RawValue } from "./payload.js";
 import { Mask } from "./secrets/mask.js";
 
@@ -36,6 +37,7 @@ export class Encryption {
   readonly #firstId: string;
   /** An empty path stands for the whole value. */
   readonly #paths: readonly (readonly string[])[];
+  readonly #spelling: Spelling;
 
   private constructor(text: string, { fields = [], wholeValues = false }: EncryptionOptions) {
     for (const [index, line] of text.split("\n").entries()) {
@@ -46,6 +48,7 @@ export class Encryption {
     if (!firstId) throw new ConfigurationError("the encryption keys can't be used: expected lines ID:KEY, found none");
     this.#firstId = firstId;
     this.#paths = wholeValues ? [[]] : fields.map((field) => field.split(".").filter((name) => name !== ""));
+    this.#spelling = new Spelling(this.#paths.flat());
   }
 
   /** Reads a line `ID:KEY` for each key, which is 32 bytes in base64. The first key encrypts, and all decrypt. */
@@ -143,6 +146,7 @@ export class Encryption {
       return isEncrypted ? value : this.#seal(Buffer.from(stringifyJson(value)), salt);
     }
     if (Array.isArray(value)) return value.map((element) => this.#encryptAt(element, path, salt));
+    if (typeof value === "object" && value !== null) this.#spelling.check(name, Object.keys(value));
     return mapMembers(value, (member, key) => (key === name ? this.#encryptAt(member, rest, salt) : member));
   }
 

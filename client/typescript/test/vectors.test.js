@@ -84,6 +84,19 @@ test("values are encrypted and decrypted as in the vectors", () => {
   for (const { name, keys } of file.bad_keys) assert.throws(() => Encryption.fromText(keys), ConfigurationError, name);
 });
 
+test("misspelt fields are warned of as in the vectors", (t) => {
+  const file = vectors("encryption");
+  for (const { name, fields, plain, meant } of file.misspelt) {
+    const warn = t.mock.method(process, "emitWarning", () => {});
+    const encryption = Encryption.fromText(file.keys, { fields });
+    encryption.encrypt(plain);
+    encryption.encrypt(plain);
+    const named = warn.mock.calls.map((call) => call.arguments[0].split("`")[3]);
+    assert.deepEqual(named, meant, name);
+    warn.mock.restore();
+  }
+});
+
 test("calls are repeated as in the vectors", async (t) => {
   for (const { name, nodes, tries } of vectors("retries").vectors) {
     const seen = [];

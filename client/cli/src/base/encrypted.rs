@@ -3,7 +3,7 @@
 use quorus_sdk::v1::Payload;
 use serde_json::Value;
 
-use super::{Globals, names};
+use super::{Failure, Globals, names};
 use crate::output::term;
 
 /// The members of a command's output that can have data.
@@ -19,6 +19,19 @@ pub(crate) fn warn_of_missing(globals: &Globals, what: &str, payload: Option<&Pa
     if let Ok(value) = serde_json::from_slice(&payload.data) {
         warn(globals, what, &value, usize::MAX);
     }
+}
+
+/// Nodes check and show the values of an approval, so none can be encrypted. For the fields of a context, that is only a warning.
+pub(crate) fn check_approval(globals: &Globals, values: Option<&Payload>) -> Result<(), Failure> {
+    let Some(values) = values.and_then(|values| serde_json::from_slice(&values.data).ok()) else { return Ok(()) };
+    let is_given = |field: &&String| find(&values, &field.split('.').filter(|name| !name.is_empty()).collect::<Vec<_>>()).is_ok();
+    let Some(field) = globals.encrypt.iter().find(is_given) else { return Ok(()) };
+    let message = format!("`{field}` is to be encrypted, but the values of an approval never are");
+    if !globals.is_encrypt_of_context {
+        return Err(Failure::usage(message).hint("send that value in a signal, or approve without --encrypt and QUORUS_ENCRYPT"));
+    }
+    term::warn(globals, &[message]);
+    Ok(())
 }
 
 /// Warns of the fields that no output of a command has.

@@ -51,18 +51,25 @@ impl ValueArgs {
 }
 
 /// The values with the types that this step asks for.
-fn typed(values: &Input, step: Option<&v1::StepState>) -> Result<Option<v1::Payload>, Failure> {
+fn typed(globals: &Globals, values: &Input, step: Option<&v1::StepState>) -> Result<Option<v1::Payload>, Failure> {
     let schema = step.and_then(|step| step.approval.as_ref()).map_or("", |approval| &approval.input_schema);
-    values.json_by(schema).map(input::payload)
+    let values = values.json_by(schema).map(input::payload)?;
+    crate::base::encrypted::check_approval(globals, values.as_ref()).map(|()| values)
 }
 
 /// Like [`typed`], for a step of a run.
-pub(super) async fn typed_for(client: &Client, values: &Input, run_id: &str, step: &str) -> Result<Option<v1::Payload>, Failure> {
+pub(super) async fn typed_for(
+    client: &Client,
+    globals: &Globals,
+    values: &Input,
+    run_id: &str,
+    step: &str,
+) -> Result<Option<v1::Payload>, Failure> {
     if values.is_empty() {
         return Ok(None);
     }
     let run = client.run_outline(v1::GetRunRequest { run_id: run_id.to_owned(), ..Default::default() }).await?;
-    typed(values, run.steps.iter().find(|state| state.step == step))
+    typed(globals, values, run.steps.iter().find(|state| state.step == step))
 }
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
@@ -121,7 +128,8 @@ pub(super) async fn decide_waiting(
         let value = || json!({"approvals": approvals.iter().map(render::value).collect::<Vec<_>>()});
         return term::print_as(globals, value, || view::approvals(&approvals));
     }
-    let with_values = |approval: v1::PendingApproval| Ok((approval.run_id.clone(), (typed(values, approval.step.as_ref())?, approval)));
+    let with_values =
+        |approval: v1::PendingApproval| Ok((approval.run_id.clone(), (typed(globals, values, approval.step.as_ref())?, approval)));
     let found = approvals.into_iter().map(with_values).collect::<Result<_, Failure>>()?;
     bulk::all(globals, client, &targets, verb, found, |client, (values, approval): (Option<v1::Payload>, v1::PendingApproval)| {
         let (run_id, reason, principal) = (approval.run_id.clone(), why.reason.clone(), why.principal(globals));

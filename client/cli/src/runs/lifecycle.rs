@@ -346,7 +346,7 @@ async fn decide(client: &Client, globals: &Globals, args: Decide, values: &input
         return term::print_as(globals, || serde_json::json!({"run_id": run, "step": name}), line);
     }
     let (run_id, step, principal) = (run.clone(), name.clone(), why.principal(globals));
-    let values = approvals::typed_for(client, values, &run, &name).await?;
+    let values = approvals::typed_for(client, globals, values, &run, &name).await?;
     let request = v1::ApproveStepRequest { run_id, step, reject, reason: why.reason, principal, values, ..Default::default() };
     match client.approve_step(request).await {
         Ok(run) => changed(globals, &run),

@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/internal/secret"
@@ -55,6 +56,8 @@ type Keys struct {
 	firstID string
 	// An empty path stands for the whole value.
 	paths [][]string
+	// warned has the misspelt names that were logged.
+	warned sync.Map
 }
 
 // Parse reads a line ID:KEY for each key. The field "." is the whole value. Errors repeat nothing of the text.
@@ -177,15 +180,19 @@ func (k *Keys) encryptAt(text []byte, path []string, salt string) []byte {
 		}
 		return payload.Quote(k.seal(text, salt))
 	}
-	return mapParts(text, func(name *string, part []byte) []byte {
-		switch {
-		case name == nil:
+	var members []string
+	result := mapParts(text, func(name *string, part []byte) []byte {
+		if name == nil {
 			return k.encryptAt(part, path, salt)
-		case *name == path[0]:
+		}
+		members = append(members, *name)
+		if *name == path[0] {
 			return k.encryptAt(part, path[1:], salt)
 		}
 		return part
 	})
+	k.checkSpelling(path[0], members)
+	return result
 }
 
 // mapParts replaces the members of a valid object, or the elements of a valid list, whose name is nil.

@@ -3,6 +3,8 @@ package crypt
 import (
 	"bytes"
 	"errors"
+	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,11 +26,12 @@ func parse(t *testing.T, text string, fields ...string) *Keys {
 func TestEncryptionVectors(t *testing.T) {
 	type vector struct {
 		Name, Salt, Plain, Encrypted, Error, Keys string
-		Fields                                    []string
+		Fields, Meant                             []string
 	}
 	var file struct {
 		Keys             string
 		Encrypt, Decrypt []vector
+		Misspelt         []vector
 		BadKeys          []vector `json:"bad_keys"`
 	}
 	vectors.Load(t, "encryption.json", &file)
@@ -47,6 +50,23 @@ func TestEncryptionVectors(t *testing.T) {
 				vectors.SameJSON(t, plain.Data, v.Plain)
 			}
 		})
+	}
+	defer slog.SetDefault(slog.Default())
+	for _, v := range file.Misspelt {
+		var log bytes.Buffer
+		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+		keys := parse(t, file.Keys, v.Fields...)
+		for range 2 {
+			keys.Encrypt(payload.JSON([]byte(v.Plain)), "")
+		}
+		var meant []string
+		for line := range strings.Lines(log.String()) {
+			_, name, _ := strings.Cut(strings.TrimSpace(line), "similar=")
+			meant = append(meant, name)
+		}
+		if !slices.Equal(meant, v.Meant) {
+			t.Errorf("%s: warned of %v", v.Name, meant)
+		}
 	}
 	for _, v := range file.BadKeys {
 		if _, err := Parse(v.Keys, nil); err == nil {

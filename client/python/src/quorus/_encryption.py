@@ -17,6 +17,7 @@ from typing import Any
 
 from quorus._errors import EncryptionError
 from quorus._files import StrPath, read_text, why
+from quorus._misspelt import Spelling
 from quorus._secrets.mask import Mask
 from quorus._values import Payload, to_json
 
@@ -46,7 +47,7 @@ class Encryption:
     def __init__(self, keys: str, *, fields: Iterable[str] = (), whole_values: bool = False) -> None:
         fields = [fields] if isinstance(fields, str) else fields
         paths = [tuple(filter(None, field.split("."))) for field in fields]
-        self._cipher = Cipher(_parse_keys(keys), [()] if whole_values else paths)
+        self._cipher = Cipher(_parse_keys(keys), [()] if whole_values else paths, Spelling(paths))
 
     @classmethod
     def from_file(cls, path: StrPath, *, fields: Iterable[str] = (), whole_values: bool = False) -> Encryption:
@@ -106,9 +107,10 @@ class _DecryptedMask(Mask):
 class Cipher:
     """Finds the values to encrypt or decrypt in payloads. An empty path stands for the whole value."""
 
-    def __init__(self, keys: dict[str, _Key], paths: Sequence[tuple[str, ...]]) -> None:
+    def __init__(self, keys: dict[str, _Key], paths: Sequence[tuple[str, ...]], spelling: Spelling) -> None:
         self._keys = keys
         self._paths = paths
+        self._spelling = spelling
 
     @property
     def fingerprint_keys(self) -> list[bytes]:
@@ -131,11 +133,12 @@ class Cipher:
 
     def encrypt_checkpoint(self, payload: Payload) -> Payload:
         """Encrypt a checkpoint or the result of a step as a whole, unless values are only decrypted."""
-        return Cipher(self._keys, [()]).encrypt(payload) if self._paths else payload
+        return Cipher(self._keys, [()], self._spelling).encrypt(payload) if self._paths else payload
 
     def encrypt_reply(self, payload: Payload) -> Payload:
         """Encrypt a reply, whose fields are inside of its member ``value``."""
-        return Cipher(self._keys, [path and ("value", *path) for path in self._paths]).encrypt(payload)
+        paths = [path and ("value", *path) for path in self._paths]
+        return Cipher(self._keys, paths, self._spelling).encrypt(payload)
 
     def decrypt(self, payload: Payload) -> Payload:
         """Decrypt all encrypted values in a payload."""
@@ -190,6 +193,8 @@ class Cipher:
             return [self._encrypt_at(element, path, salt) for element in value]
         if isinstance(value, dict) and path[0] in value:
             return {**value, path[0]: self._encrypt_at(value[path[0]], path[1:], salt)}
+        if isinstance(value, dict):
+            self._spelling.check(path[0], value)
         return value
 
     def _decrypted(self, value: Any) -> Any:

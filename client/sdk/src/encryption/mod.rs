@@ -13,6 +13,7 @@
 //! Invariant: no error and no debug output has a value or a key.
 
 mod keys;
+mod misspelt;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -31,7 +32,10 @@ use quorus_rules::{ENCRYPTED_MARKER, PayloadFault};
 use quorus_secrets::{Mask, read_file};
 use serde_json::Value;
 
-use self::keys::{Keys, MARKER_END};
+use self::{
+    keys::{Keys, MARKER_END},
+    misspelt::Warned,
+};
 
 /// Begin of the encoding of an encrypted payload that is not JSON. The rest is its own encoding.
 const OPAQUE: &str = "quorus-encrypted+";
@@ -84,6 +88,7 @@ pub struct Encryption {
     keys: Arc<Keys>,
     /// Paths of the values that are encrypted. An empty path stands for the whole value.
     paths: Arc<Vec<Vec<String>>>,
+    warned: Arc<Warned>,
 }
 
 impl Encryption {
@@ -91,7 +96,7 @@ impl Encryption {
     /// one encrypts, and all of them decrypt. To replace a key, add the new one at the end everywhere,
     /// and then move it to the front.
     pub fn from_text(keys: &str) -> Result<Self, EncryptionError> {
-        Ok(Self { keys: Arc::new(Keys::parse(keys)?), paths: Arc::default() })
+        Ok(Self { keys: Arc::new(Keys::parse(keys)?), paths: Arc::default(), warned: Arc::default() })
     }
 
     /// Reads keys from a file, see [`Encryption::from_text`].
@@ -284,7 +289,11 @@ impl Encryption {
             }
             (Value::Array(elements), path) => elements.iter_mut().try_for_each(|element| self.encrypt_at(element, path, salt)),
             (Value::Object(members), [name, rest @ ..]) => {
-                members.get_mut(name).map_or(Ok(()), |member| self.encrypt_at(member, rest, salt))
+                if let Some(member) = members.get_mut(name) {
+                    return self.encrypt_at(member, rest, salt);
+                }
+                self.warned.check(name, members.keys().filter(|member| !self.paths.iter().any(|path| path.contains(member))));
+                Ok(())
             }
             _ => Ok(()),
         }

@@ -42,6 +42,20 @@ fn values_are_decrypted_as_in_the_vectors() {
 }
 
 #[test]
+fn misspelt_fields_are_warned_of_as_in_the_vectors() {
+    let vectors = vectors();
+    for case in vectors["misspelt"].as_array().unwrap() {
+        let fields = case["fields"].as_array().unwrap().iter().map(|field| field.as_str().unwrap());
+        let encryption = Encryption::from_text(vectors["keys"].as_str().unwrap()).unwrap().fields(fields);
+        for _ in 0..2 {
+            encryption.encrypt_output(payload(&case["plain"])).unwrap();
+        }
+        let meant: Value = encryption.warned.0.lock().iter().map(|(_, meant)| meant.clone()).collect();
+        assert_eq!(meant, case["meant"], "{}", case["name"]);
+    }
+}
+
+#[test]
 fn the_bad_keys_of_the_vectors_are_refused() {
     let vectors = vectors();
     for case in vectors["bad_keys"].as_array().unwrap() {
