@@ -27,6 +27,7 @@ const MARKS: [&str; 9] =
     ["error:", "error[", "error near ", "error at ", "error from ", "error occurred", "fatal:", "exception:", "panic:"];
 /// Words with which a last line names a cause, although it has no mark.
 const CAUSES: [&str; 8] = ["no such ", "not found", "denied", "refused", "timed out", "cannot ", "can't ", "no space"];
+const TRACEBACK: &str = "Traceback (most recent call last)";
 /// How lines begin that only add to an error.
 const ADDITIONS: [&str; 8] = ["hint:", "note:", "detail:", "context:", "usage:", "try '", "see '", "run '"];
 
@@ -87,7 +88,9 @@ pub(super) fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, 
     // A command usually says the same in the file as on stderr.
     if !context.encrypts("stderr") {
         let text = context.without_decrypted(context.without_secrets(&err.text(), err.truncated().then_some(Cut::Start)));
-        let stopped = text.trim_end().rsplit_once(STOPPED_AT).and_then(|(before, line)| Some((before, line.parse::<u32>().ok()?)));
+        // A trap for the exit may write further lines.
+        let stopped =
+            text.split_once(STOPPED_AT).and_then(|(before, rest)| Some((before, rest.lines().next()?.trim().parse::<u32>().ok()?)));
         if let Some((_, line)) = stopped {
             what = format!("{what} at line {line}");
         }
@@ -111,11 +114,23 @@ fn cause(text: &str) -> Option<&str> {
         words.iter().any(|word| line.contains(word))
     };
     let is_marked = |line: &str| has(line, &MARKS) || ["ERROR", "FATAL", "[ERROR]", "E: "].iter().any(|mark| line.starts_with(mark));
-    let is_addition = |line: &str| line.starts_with([' ', '\t']) || ADDITIONS.iter().any(|start| line.to_lowercase().starts_with(start));
+    let is_addition = |line: &str| {
+        line.starts_with([' ', '\t'])
+            || line.ends_with("due to previous errors")
+            || ADDITIONS.iter().any(|start| line.to_lowercase().starts_with(start))
+    };
     // A progress bar draws its line again after a carriage return.
     let from_end = || text.rsplit(['\n', '\r']).filter(has_words);
     let lines: Vec<&str> = from_end().filter(|line| !is_addition(line)).take(CAUSE_LINES_MAX).collect();
     let Some(last) = lines.first() else { return from_end().next().map(str::trim) };
+    // An exception of Python can have any name.
+    if let Some(pair) = lines
+        .windows(2)
+        .take_while(|pair| pair[1].starts_with(TRACEBACK) || !is_marked(pair[0]))
+        .find(|pair| pair[1].starts_with(TRACEBACK))
+    {
+        return Some(pair[0].trim());
+    }
     let marked = lines.iter().position(|line| is_marked(line)).filter(|at| *at == 0 || !has(last, &CAUSES));
     // Of several errors in a row, the later ones follow from the first.
     let first = marked.and_then(|at| lines[at..].iter().take_while(|line| is_marked(line)).last());
@@ -137,6 +152,9 @@ mod tests {
                 "fatal: Could not read from remote repository.\n\nPlease make sure you have the correct access rights\nand the repository exists.",
             ),
             ("KeyError: 'a'\n\nDuring handling\n\nTraceback (most recent call last):\n  File \"x\", line 1", "ValueError: b", ""),
+            ("ERROR:root:harmless\nTraceback (most recent call last):\n  File \"x\", line 1", "AssertionError", ""),
+            ("Traceback (most recent call last):\n  File \"x\", line 1\nKeyError: 'a'\nwent on", "fatal: no disk", ""),
+            ("", "tar: a: Cannot open: Permission denied", "tar: Exiting with failure status due to previous errors"),
             ("throw e;\n^", "Error: no disk", "    at a (b.js:1:1)\n    at c (d.js:1:1)\n\nNode.js v20.19.0"),
             ("", "ls: invalid option -- 'y'", "Try 'ls --help' for more information."),
             ("error: tolerated", "sh: 3: cd: can't cd to /a", ""),

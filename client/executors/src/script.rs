@@ -13,6 +13,9 @@ pub(super) const FROM_VARIABLE: &str = "eval \"unset QUORUS_SCRIPT\n$QUORUS_SCRI
 const BASH_FROM_VARIABLE: &str = r#"eval "unset QUORUS_SCRIPT; $QUORUS_SCRIPT"$'\n\nexit'"#;
 /// How the line on stderr begins that names the failed line of a script. Many programs, such as `test`, fail without a word.
 pub(super) const STOPPED_AT: &str = "the script has stopped at line ";
+/// Patterns of an exit code with its command, which has said nothing. The last line of stderr is then from an earlier command.
+const CONDITIONS: &str = r#"1"test "* | 1"["* | 1"(("* | 1"grep -q"*"#;
+const FALSE: &str = "error: the condition does not hold";
 
 /// The member `interpreter` of a task's input.
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -48,9 +51,11 @@ pub(super) fn invocation(
         }
         Some(Interpreter::Bash) => {
             // This shares a line with the script, so that the numbers of its lines stay. The Bash of macOS has no `inherit_errexit`.
+            // The trap's own stderr is dropped, because `set -x` would trace it.
             let strict = format!(
                 "set -Eeo pipefail; shopt -s inherit_errexit 2>/dev/null || :; \
-                 trap 'case $BASH_SUBSHELL$- in 0*e*) echo \"{STOPPED_AT}$LINENO\" >&2; esac' ERR; "
+                 trap '{{ case $BASH_SUBSHELL$- in 0*e*) case $?$BASH_COMMAND in {CONDITIONS}) echo \"{FALSE}\"; esac; \
+                 echo \"{STOPPED_AT}$LINENO\"; esac; }} >&2 2>/dev/null' ERR; "
             );
             let text = [if stops { strict.as_str() } else { "" }, if has_secret { BASH_FROM_VARIABLE } else { script }].concat();
             of(&["bash", "--norc", "-c", &text], hidden)
@@ -70,5 +75,12 @@ mod tests {
         assert!(!words.concat().contains("s3cret"));
         let output = std::process::Command::new(&words[0]).args(&words[1..]).env(VARIABLE, variable.unwrap()).output().unwrap();
         assert_eq!((output.status.code(), String::from_utf8(output.stderr).unwrap()), (Some(1), format!("{STOPPED_AT}2\n")));
+    }
+
+    #[test]
+    fn the_trap_of_bash_names_a_false_condition_and_is_not_traced() {
+        let Invocation { words, .. } = invocation("set -x\n[ 1 = 2 ]", Some(Interpreter::Bash), None, false).unwrap();
+        let output = std::process::Command::new(&words[0]).args(&words[1..]).output().unwrap();
+        assert_eq!(String::from_utf8(output.stderr).unwrap(), format!("+ '[' 1 = 2 ']'\n{FALSE}\n{STOPPED_AT}2\n"));
     }
 }

@@ -8,7 +8,9 @@
 use quorus_engine::{JSON_VALUE_SUFFIX, VALUE_VARIABLE};
 
 /// Defines the variables, and runs the script as the main module.
-pub(super) const LAUNCHER: &str = r#"def _run():
+///
+/// A process that `multiprocessing` spawns reads the main module from a file. It gets this launcher, which has no values.
+pub(super) const LAUNCHER: &str = r#"_run = """def _run(launcher):
     import json, os
     names = globals()
     del names["_run"]
@@ -17,8 +19,17 @@ pub(super) const LAUNCHER: &str = r#"def _run():
             names[name] = text
             if name.endswith("_JSON"):
                 names[name[:-5]] = json.loads(text)
-    exec(compile(os.environ.pop("QUORUS_SCRIPT"), "<command>", "exec"), names)
-_run()"#;
+    script = os.environ["QUORUS_SCRIPT"]
+    if "multiprocessing" not in script and "ProcessPool" not in script:
+        del os.environ["QUORUS_SCRIPT"]
+    elif __name__ == "__main__":
+        import atexit, contextlib, tempfile
+        with contextlib.suppress(OSError), tempfile.NamedTemporaryFile("w", suffix=".py", delete=False) as file:
+            atexit.register(os.remove, file.name)
+            file.write("_run = %r; (lambda text: (exec(text, globals()), _run(text)))(_run)" % launcher)
+            names["__file__"] = file.name
+    exec(compile(script, "<command>", "exec"), names)
+"""; (lambda text: (exec(text, globals()), _run(text)))(_run)"#;
 
 /// What is open at a position of the script.
 enum Open {

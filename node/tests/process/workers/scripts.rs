@@ -25,6 +25,15 @@ spec:
         command: |
           import json  # it's ${input.text}
           print(json.dumps([${input.text}, '{${input.text}}', f"{1}${input.text}", ${input.list}[0] + 1, "${input.list}", len("${secrets.token}")]))
+    - id: spawn
+      task: {type: exec}
+      with:
+        interpreter: python
+        command: |
+          import concurrent.futures, multiprocessing
+          def size(): return len(${input.list})
+          if __name__ == "__main__":
+              assert concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")).submit(size).result() > 0
     - {id: sum, task: {type: exec}, with: {command: 'n="${input.index}"; echo $((n + 1))'}, continue_on_error: true}
     - id: slow
       task: {type: exec}
