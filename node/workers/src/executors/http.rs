@@ -290,11 +290,13 @@ fn verdict(request: &HttpRequest, asked: &str, answer: &Answer, attempt: &Attemp
 /// Adds to a failure what the answer's status means for it, by the table at the top of this file.
 pub(super) fn refused(fault: Fault, answer: &Answer, attempt: &Attempt) -> Fault {
     let refusal = |fault: Fault| if answer.of_result { fault } else { fault.nothing_done() };
+    // With any status, because a rule of `errors` can make the failure retryable.
+    let fault = fault.retry_after(wait_asked_for(answer));
     match answer.status {
-        status if RETRY_LATER.contains(&status) => refusal(fault).retry_after(wait_asked_for(answer)),
-        409 if attempt.task().in_doubt => fault.retry_after(wait_asked_for(answer)),
+        status if RETRY_LATER.contains(&status) => refusal(fault),
+        409 if attempt.task().in_doubt => fault,
         400..=499 => refusal(fault).non_retryable(),
-        500..=599 => fault.retry_after(wait_asked_for(answer)),
+        500..=599 => fault,
         _ => fault.non_retryable(),
     }
 }
@@ -356,8 +358,8 @@ mod tests {
         // and the least delay in milliseconds.
         let table = [
             (400, "", false, false, 0),
-            (404, "retry-after: 9", false, false, 0),
-            (409, "retry-after: 9", false, false, 0),
+            (404, "retry-after: 9", false, false, 9_000),
+            (409, "retry-after: 9", false, false, 9_000),
             (408, "", true, false, 0),
             (425, "", true, false, 0),
             (429, "retry-after: 7", true, false, 7_000),
