@@ -2,7 +2,7 @@
 //!
 //! For every run with a known shape, and every instance `i` of a task:
 //! - if the shape says that a policy denies the task: `i` is never queued or granted, and no ledger has a line about it;
-//! - otherwise `i` never fails with `QuorusPolicyDenied`, and neither does any compensation.
+//! - otherwise `i` never fails with `QuorusPolicyDenied`, and neither does any compensation. Exception: `denied_later`.
 //!
 //! Sources: histories, ledger, shapes. Limits: I8 judges whether a denied step fails when it is ready.
 
@@ -37,7 +37,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
                         .with(given.iter().copied().map(told))
                         .with(executions.iter().flat_map(|execution| execution.testimony()))
                 });
-            } else if !denied.is_empty() {
+            } else if !denied.is_empty() && !shape.denied_later {
                 // Other tasks are not counted, so that an experiment without a policy does not seem to have tested one.
                 findings.expect(false, || {
                     Counterexample::new(run.name(), "a step was denied that no policy may deny")

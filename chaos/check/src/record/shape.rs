@@ -51,6 +51,9 @@ pub struct StepShape {
     /// True if a policy denies the step whenever it is ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub denied: bool,
+    /// True if a policy may deny the step after it has had attempts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub denied_later: bool,
     /// True if the step has `on_crash: fail`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,

@@ -89,6 +89,7 @@ const ROWS: &[(Feature, New)] = &[
     (Feature::SingleTries, single_tries::new),
     (Feature::Regions, routes::new),
     (Feature::Stops, tasks::usual::new),
+    (Feature::Triggers, automation::denials::new),
 ];
 
 /// The future of a driver: `Box::pin(async move { … })`.

@@ -1,5 +1,6 @@
 //! The activities for what the leader of group 0 decides: when runs start, how many may run, and which definitions exist.
 
+pub(super) mod denials;
 pub(super) mod keys;
 pub(super) mod limits;
 pub(super) mod pruning;

@@ -1,5 +1,6 @@
 //! A repairable function fails by its child run, and goes on from its journal. Then it takes signals until none comes, with polls whose
 //! answers are lost. It ends while a signal with a start arrives, or it is cancelled and tidies up.
+//! A later run with its id does not take the repeated signal.
 
 use std::time::Duration;
 
@@ -12,29 +13,35 @@ use quorus_sdk::{
 use serde_json::{Value, json};
 
 use super::functions::CHILD;
-use crate::activities::{
-    Caller,
-    repairs::{Repair, comes_to, done},
-    shape, start_request, step, workflow,
+use crate::{
+    activities::{
+        Caller,
+        repairs::{Repair, comes_to, done},
+        shape, start_request, step, workflow,
+    },
+    plan::Target,
 };
 
 pub(super) const WORKFLOW: &str = "function-ending";
 const REFUSING_CHILD: &str = "refusing";
+const LATER: &str = "after-function";
 const QUIET: Duration = Duration::from_secs(2);
 
-pub(super) fn definitions() -> [String; 2] {
+pub(super) fn definitions() -> [String; 3] {
     let task = format!("task: {{type: {WORKFLOW}, children: [{CHILD}, {REFUSING_CHILD}]}}");
     [
         workflow(REFUSING_CHILD, "steps: [{id: refuse, fail: {type: Planned}}]"),
         // The second step keeps the run open, so that a signal with a start never starts another one.
         workflow(WORKFLOW, &format!("sequential: true, steps: [{{id: main, {task}}}, {{id: close, signal: {{name: close}}}}]")),
+        workflow(LATER, "steps: [{id: take, signal: {name: add}}]"),
     ]
 }
 
-pub(super) fn shapes() -> [Shape; 2] {
+pub(super) fn shapes() -> [Shape; 3] {
     [
         shape(REFUSING_CHILD, vec![step("refuse", "fail", &[])], "RUN_STATUS_FAILED"),
         shape(WORKFLOW, vec![step("main", "task", &[]), step("close", "signal", &["main"])], "RUN_STATUS_FAILED"),
+        shape(LATER, vec![step("take", "signal", &[])], "RUN_STATUS_SUCCEEDED"),
     ]
 }
 
@@ -87,6 +94,14 @@ pub(super) async fn play(caller: &Caller, number: usize) -> anyhow::Result<()> {
         let has_tidied = main.journal.as_ref().is_some_and(|journal| journal.published.contains(&tidied));
         ensure!(has_tidied || main.status() == StepStatus::Succeeded, "{id} has not tidied up: {main:?}");
     }
+    let start = v1::StartRunRequest { request_id: format!("later-{id}"), ..start_request(LATER, &id, &json!({})) };
+    let later = done(caller.start_with(start).await, "start again", &id)?;
+    caller.cue(Target::Leader(later.shard));
+    signal_with_start(caller, &id, "first").await?;
+    caller.signal(&id, "add", &format!("later-{id}"), Some(json!(7))).await;
+    let Some(run) = comes_to(caller, &id, RunStatus::Succeeded).await? else { return Ok(()) };
+    let taken = run.steps.iter().find_map(|step| step.output.as_ref()).map(|output| String::from_utf8_lossy(&output.data));
+    ensure!(taken.as_ref().is_some_and(|taken| taken.contains('7')), "the later run {id} has taken {taken:?}");
     Ok(())
 }
 
