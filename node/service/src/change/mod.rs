@@ -153,15 +153,15 @@ pub(crate) async fn change_here(
     context: &ServiceContext,
     shard: GroupId,
     (namespace, run_id): (&str, &str),
-    ask: Ask,
+    mut ask: Ask,
 ) -> Option<Result<(), Status>> {
     let led = context.led.get(shard)?;
     let permit = match context.admission.change() {
         Ok(permit) => permit,
         Err(status) => return Some(Err(status)),
     };
-    if let Ask::Command(Command::Signal { name, payload, .. }) = &ask
-        && let Err(status) = schemas::check_signal_of_run(context, &context.store(shard), (namespace, run_id), (name, payload.as_ref()))
+    if let Ask::Command(Command::Signal { name, payload, .. }) = &mut ask
+        && let Err(status) = schemas::check_signal_of_run(context, &context.store(shard), (namespace, run_id), (name, payload))
     {
         // The signal's schema was read from this node's state, which is current only if this node
         // still leads.

@@ -33,11 +33,15 @@ pub(crate) fn with_defaults(plan: &Plan, given: &Payload) -> Option<Payload> {
     quorus_language::with_defaults(schema, &value).map(|filled| Payload::json(&filled))
 }
 
-/// Refuses a signal whose payload does not match the schema that the workflow declares for it.
-pub(crate) fn check_signal(plan: &Plan, name: &str, payload: Option<&Payload>) -> Result<(), Status> {
+/// Refuses a signal whose payload does not match the schema that the workflow declares for it. Otherwise its integers lose `.0`.
+pub(crate) fn check_signal(plan: &Plan, name: &str, payload: &mut Option<Payload>) -> Result<(), Status> {
     let Some(schema) = plan.signals.get(name) else { return Ok(()) };
-    let (data, encoding) = payload.map(|payload| (payload.data.as_ref(), payload.encoding.as_str())).unwrap_or_default();
-    by_size(data, || fits("payload", schema, data, encoding))
+    let (data, encoding) = payload.as_ref().map(|payload| (payload.data.as_ref(), payload.encoding.as_str())).unwrap_or_default();
+    let with_integers = || quorus_language::with_integers(schema, &serde_json::from_slice(data).ok()?);
+    if let Some(changed) = by_size(data, || fits("payload", schema, data, encoding).map(|()| with_integers()))? {
+        *payload = Some(Payload::json(&changed));
+    }
+    Ok(())
 }
 
 /// Refuses a signal to an existing run if the payload does not match the workflow's schema. The
@@ -46,7 +50,7 @@ pub(crate) fn check_signal_of_run(
     context: &ServiceContext,
     store: &ShardStore,
     (namespace, run_id): (&str, &str),
-    (name, payload): (&str, Option<&Payload>),
+    (name, payload): (&str, &mut Option<Payload>),
 ) -> Result<(), Status> {
     let Some(uid) = store.current_uid(namespace, run_id).map_err(|error| errors::internal(&error))? else { return Ok(()) };
     let Some(run) = store.load_run(uid).map_err(|error| errors::internal(&error))? else { return Ok(()) };
@@ -84,7 +88,8 @@ mod tests {
         let definition = quorus_engine::Definition {
             name: "w".into(),
             input_schema: Some(input_schema),
-            signals: [("go".to_owned(), json!({"type": "object"}))].into(),
+            signals: [("go".to_owned(), json!({"type": "object", "properties": {"count": {"type": "integer"}, "note": {"default": ""}}}))]
+                .into(),
             steps: vec![step],
             ..quorus_engine::Definition::default()
         };
@@ -113,8 +118,15 @@ mod tests {
         assert_eq!(fields, ["input", "input.regions[1]"]);
         assert!(check_input(&plan, None).is_err(), "nothing is null, which is no object");
         assert!(check_input(&plan, Some(&Payload { data: "x".into(), encoding: "aes".into() })).is_err());
-        assert!(check_signal(&plan, "go", Some(&Payload::json(&json!({})))).is_ok());
-        assert!(check_signal(&plan, "go", Some(&Payload::json(&json!([])))).is_err());
-        assert!(check_signal(&plan, "go", None).is_err());
+        assert!(check_signal(&plan, "go", &mut Some(Payload::json(&json!({})))).is_ok());
+        assert!(check_signal(&plan, "go", &mut Some(Payload::json(&json!([])))).is_err());
+        assert!(check_signal(&plan, "go", &mut None).is_err());
+    }
+
+    #[test]
+    fn a_signal_gets_integers_where_its_schema_has_them_but_no_defaults() {
+        let mut payload = Some(Payload::json(&json!({"count": 12.0, "share": 1.0})));
+        check_signal(&plan(json!({})), "go", &mut payload).unwrap();
+        assert_eq!(payload.unwrap().data.as_ref(), br#"{"count":12,"share":1.0}"#);
     }
 }

@@ -94,12 +94,13 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
     if let Some(uid) = taken_by(context, led.shard, start, &request_id)? {
         return Ok(existing(uid));
     }
-    if check_payload(context, led.shard, request).await.is_err() {
+    let mut signal = signal.clone();
+    if check_payload(context, led.shard, start, &mut signal).await.is_err() {
         // The check has read this node's replicas of the shard and of group 0. Both must be up to
         // date before the request is refused.
         led.confirm().await?;
         context.port.read_barrier().await?;
-        check_payload(context, led.shard, request).await?;
+        check_payload(context, led.shard, start, &mut signal).await?;
     }
     let key = RunKey::new(&start.namespace, &start.run_id);
     let send = async |permit| {
@@ -135,8 +136,8 @@ fn taken_by(context: &ServiceContext, shard: GroupId, start: &StartRun, request_
 
 /// Checks the signal's payload before a run is started. The schema is that of the active run, or of
 /// the run that would be started.
-async fn check_payload(context: &ServiceContext, shard: GroupId, request: &SignalWithStart) -> Result<(), Status> {
-    let SignalWithStart { start, signal: Signal { name, payload, .. } } = request;
+async fn check_payload(context: &ServiceContext, shard: GroupId, start: &StartRun, signal: &mut Signal) -> Result<(), Status> {
+    let Signal { name, payload, .. } = signal;
     let store = context.store(shard);
     let uid = store.current_uid(&start.namespace, &start.run_id).map_err(|error| errors::internal(&error))?;
     let is_active = match uid {
@@ -144,7 +145,7 @@ async fn check_payload(context: &ServiceContext, shard: GroupId, request: &Signa
         None => false,
     };
     if is_active {
-        return schemas::check_signal_of_run(context, &store, (&start.namespace, &start.run_id), (name, payload.as_ref()));
+        return schemas::check_signal_of_run(context, &store, (&start.namespace, &start.run_id), (name, payload));
     }
     if super::earlier_try(context, shard, start)?.is_some() {
         // This is a repetition, and its run has ended. No run is started, so the current workflow does not matter.
@@ -153,5 +154,5 @@ async fn check_payload(context: &ServiceContext, shard: GroupId, request: &Signa
     await_revision(context, start.min_revision).await?;
     let version = version_of(context, &start.namespace, &start.workflow, start.workflow_version).await?;
     let plan = context.plans.compile(&version.digest, version.workflow).map_err(|error| errors::internal(&error))?;
-    schemas::check_signal(&plan, name, payload.as_ref())
+    schemas::check_signal(&plan, name, payload)
 }

@@ -99,7 +99,7 @@ pub use templates::{
 };
 pub use values::{
     duration::{format_duration, parse_duration},
-    schema_defaults::with_defaults,
+    schema_defaults::{with_defaults, with_integers},
     validate::{Schema, Violation},
 };
 pub use workflow::{

@@ -33,7 +33,7 @@ pub fn with_defaults(schema: &Value, input: &Value) -> Option<Value> {
     if !can_decide(&Graph::of(schema), input, scale::limit) {
         return None;
     }
-    let mut filler = Filler { root: schema, within: Vec::new(), added: 0 };
+    let mut filler = Filler::new(schema);
     let schemas = filler.applying(vec![schema]);
     let whole = default_of(&schemas).filter(|_| input.is_null());
     let mut filled = if input.is_null() { whole.cloned().unwrap_or_else(|| Map::new().into()) } else { input.clone() };
@@ -48,8 +48,17 @@ pub fn with_defaults(schema: &Value, input: &Value) -> Option<Value> {
     if Schema::compile(schema).is_ok_and(is_spoilt) { None } else { Some(filled) }
 }
 
+/// Returns a value that fits its schema with `12` for `12.0` where an `integer` is expected. `None` if it stays as it is.
+pub fn with_integers(schema: &Value, value: &Value) -> Option<Value> {
+    let mut filler = Filler { adds_defaults: false, ..Filler::new(schema) };
+    let (schemas, mut changed) = (filler.applying(vec![schema]), value.clone());
+    filler.fill(&schemas, &mut changed);
+    (filler.added > 0).then_some(changed)
+}
+
 struct Filler<'s> {
     root: &'s Value,
+    adds_defaults: bool,
     /// The defaults that the current value is in. A schema that refers to itself would otherwise be filled in for ever.
     within: Vec<&'s Value>,
     /// Size of what was added, in bytes. Filling stops once the result is larger than an input may be.
@@ -57,6 +66,10 @@ struct Filler<'s> {
 }
 
 impl<'s> Filler<'s> {
+    fn new(root: &'s Value) -> Self {
+        Self { root, adds_defaults: true, within: Vec::new(), added: 0 }
+    }
+
     /// These schemas and those that they include, each once.
     fn applying(&self, mut schemas: Vec<&'s Value>) -> Vec<&'s Value> {
         let mut next = 0;
@@ -92,7 +105,8 @@ impl<'s> Filler<'s> {
                     self.fill(&schemas, member);
                 }
                 for key in schemas.iter().filter_map(|schema| schema["properties"].as_object()).flat_map(Map::keys) {
-                    if !members.contains_key(key)
+                    if self.adds_defaults
+                        && !members.contains_key(key)
                         && let Some(default) = self.member(schemas, key)
                     {
                         members.insert(key.clone(), default);
@@ -167,7 +181,7 @@ fn warning(path: String, message: String) -> Problem {
 /// Why a schema refuses its own default. `None` if it does not, or if it can't be compiled alone.
 fn unfit(root: &Value, schema: &Value) -> Option<String> {
     let mut default = schema.get("default")?.clone();
-    let mut filler = Filler { root, within: Vec::new(), added: 0 };
+    let mut filler = Filler::new(root);
     let schemas = filler.applying(vec![schema]);
     filler.fill(&schemas, &mut default);
     let mut alone = schema.as_object()?.clone();
@@ -265,7 +279,7 @@ mod tests {
     #[test]
     fn a_schema_that_refers_to_itself_comes_to_an_end() {
         let schema = json!({"allOf": [{"$ref": "#"}], "properties": {"next": {"$ref": "#", "default": {}}}});
-        let mut filler = Filler { root: &schema, within: Vec::new(), added: 0 };
+        let mut filler = Filler::new(&schema);
         let (schemas, mut value) = (filler.applying(vec![&schema]), json!({}));
         filler.fill(&schemas, &mut value);
         assert_eq!(value, json!({"next": {}}));
