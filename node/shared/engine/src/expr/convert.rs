@@ -27,9 +27,10 @@ fn convert<'j, 'v>(json: &'j Value, string: fn(&'j str) -> CelString<'v>) -> Box
     match json {
         Value::Null => Box::new(CelNull),
         Value::Bool(value) => Box::new(CelBool::from(*value)),
-        Value::Number(number) => match number.as_i64() {
-            Some(int) => Box::new(CelInt::from(int)),
-            None => Box::new(CelDouble::from(number.as_f64().unwrap_or(f64::NAN))),
+        Value::Number(number) => match (number.as_i64(), number.as_u64()) {
+            (Some(int), _) => Box::new(CelInt::from(int)),
+            (None, Some(uint)) => Box::new(CelUInt::from(uint)),
+            (None, None) => Box::new(CelDouble::from(number.as_f64().unwrap_or(f64::NAN))),
         },
         Value::String(text) => Box::new(string(text)),
         Value::Array(elements) => Box::new(CelList::from(elements.iter().map(|element| convert(element, string)).collect::<Vec<_>>())),

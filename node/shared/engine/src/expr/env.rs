@@ -124,6 +124,13 @@ fn checked<'b, 'v, const STRICT: bool>(result: CowVal<'b, 'v>) -> Result<CowVal<
 
 fn promote<'b, 'v>(left: CowVal<'b, 'v>, right: CowVal<'b, 'v>) -> (CowVal<'b, 'v>, CowVal<'b, 'v>) {
     let double = |value: i64| CowVal::owned(CelDouble::from(value as f64));
+    // An integer of JSON that no int can hold is a uint, so that it is passed on exactly. It computes like a double.
+    let is_small = |value: &CowVal<'_, '_>| uint(value).is_some_and(|uint| i64::try_from(uint).is_ok());
+    let is_of_uints = is_small(&left) || is_small(&right);
+    let [left, right] = [left, right].map(|value| match uint(&value) {
+        Some(large) if !is_of_uints => CowVal::owned(CelDouble::from(large as f64)),
+        _ => value,
+    });
     match (int(&left), int(&right)) {
         (Some(value), None) if is_double(&right) => (double(value), right),
         (None, Some(value)) if is_double(&left) => (left, double(value)),
@@ -133,6 +140,10 @@ fn promote<'b, 'v>(left: CowVal<'b, 'v>, right: CowVal<'b, 'v>) -> (CowVal<'b, '
 
 fn int(value: &CowVal<'_, '_>) -> Option<i64> {
     value.as_ref().downcast_ref::<CelInt>().map(|int| *int.inner())
+}
+
+fn uint(value: &CowVal<'_, '_>) -> Option<u64> {
+    value.as_ref().downcast_ref::<CelUInt>().map(|uint| *uint.inner())
 }
 
 fn is_double(value: &CowVal<'_, '_>) -> bool {
@@ -148,7 +159,7 @@ fn compare<'b, 'v>(
 ) -> Result<CowVal<'b, 'v>, ExecutionError> {
     let [left, right] = args else { return Err(ExecutionError::MissingArgumentOrTarget) };
     let is_nan = |value: &CowVal<'_, '_>| value.as_ref().downcast_ref::<CelDouble>().is_some_and(|double| double.inner().is_nan());
-    let is_number = |value: &CowVal<'_, '_>| is_double(value) || int(value).is_some() || value.as_ref().downcast_ref::<CelUInt>().is_some();
+    let is_number = |value: &CowVal<'_, '_>| is_double(value) || int(value).is_some() || uint(value).is_some();
     if (is_nan(left) && is_number(right)) || (is_number(left) && is_nan(right)) {
         return Ok(CowVal::owned(CelBool::from(false)));
     }

@@ -80,7 +80,12 @@ fn json_numbers_are_ints_if_they_fit() {
     assert_eq!(evaluate("input.n + 1", json!({"n": 41})).unwrap(), json!(42));
     assert_eq!(evaluate("type(input.n) == int", json!({"n": 1})).unwrap(), json!(true));
     assert_eq!(evaluate("type(input.n) == double", json!({"n": 1.5})).unwrap(), json!(true));
-    assert_eq!(evaluate("type(input.n) == double", json!({"n": u64::MAX})).unwrap(), json!(true));
+    let large = json!({"n": u64::MAX - 1, "m": u64::MAX});
+    assert_eq!(
+        evaluate("[[input.n].map(n, n), input.n == input.m, input.n > 1]", large.clone()).unwrap(),
+        json!([[u64::MAX - 1], false, true])
+    );
+    assert_eq!(evaluate("[input.n / 2, input.n / input.m]", large).unwrap(), json!([2_f64.powi(63), 1.0]));
     assert_eq!(evaluate("input.n", json!({"n": u64::MAX})).unwrap(), json!(u64::MAX), "a path copies");
 }
 
