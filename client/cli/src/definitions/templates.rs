@@ -111,7 +111,7 @@ pub(crate) fn of_files(sources: &[Source], globals: &Globals) -> Library {
 
 /// The templates in some files, and those of the cluster that the files use. The cluster is asked only if a template is missing.
 pub(crate) async fn with_cluster(sources: &[Source], globals: &Globals) -> Result<Library, Failure> {
-    let (mut library, mut asked, mut connected) = (of_files(sources, globals), BTreeSet::new(), None);
+    let (mut library, mut asked, mut connected) = (of_files(sources, globals).warning_of_repeats(), BTreeSet::new(), None);
     loop {
         let missing = sources.iter().flat_map(|source| library.missing_in(&source.text));
         let missing: Vec<_> = missing.filter(|wanted| asked.insert(wanted.clone())).collect();

@@ -77,7 +77,7 @@ enum DryRun {
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let sources = source::read_all(&args.file)?;
     let library = match args.dry_run {
-        Some(DryRun::Client) => templates::of_files(&sources, globals).partial(),
+        Some(DryRun::Client) => templates::of_files(&sources, globals).partial().warning_of_repeats(),
         _ => templates::with_cluster(&sources, globals).await?,
     };
     let checked = source::check_with(&sources, &library, Severity::Error, globals);

@@ -125,6 +125,10 @@ impl Compiler<'_> {
         for (place, program) in code {
             self.flaw(read_as_code(program, &places[place]));
         }
+        for (place, function) in if is_python { super::python::read_as_code(&units) } else { Vec::new() } {
+            let hint = "pass it as data, such as an element of the list in `subprocess.run([...], check=True)`";
+            self.flaw(Flaw { hint: Some(hint.into()), ..read_as_code(function, &places[place]) });
+        }
         for place in numbers {
             variables[places[place].variable].is_number = true;
         }

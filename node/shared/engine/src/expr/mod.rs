@@ -37,6 +37,7 @@ mod incomplete;
 mod meter;
 mod path;
 mod placed;
+mod python;
 mod reading;
 mod render;
 mod schema;

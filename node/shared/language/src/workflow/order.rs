@@ -121,7 +121,7 @@ fn warn((path, owner): (&str, &str), steps: &mut [Step], (sequential, is_awaited
 }
 
 /// False for steps that certainly change nothing.
-fn may_act(step: &Step) -> bool {
+pub(super) fn may_act(step: &Step) -> bool {
     match &step.kind {
         _ if step.read_only => false,
         Some(Kind::Http(http)) => {

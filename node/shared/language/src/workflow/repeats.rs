@@ -1,9 +1,13 @@
-//! Warns of steps that can be executed twice, although their definition seems to forbid that. The same pass finds the traps of SQL.
+//! Warns of steps that can be executed twice, although their definition seems to forbid that. The same pass finds the other
+//! traps of single steps.
 
 use quorus_engine::Problem;
-use quorus_proto::v1::{HttpStep, OnCrash, RetryPolicy, Step, TaskStep, Workflow, compensation, step::Kind};
+use quorus_proto::v1::{EmitStep, HttpStep, OnCrash, OnStepFailure, RetryPolicy, Step, TaskStep, Workflow, compensation, step::Kind};
 
-use super::size::{Age, Size};
+use super::{
+    failures, private,
+    size::{Age, Size},
+};
 use crate::templates::{
     expand, inner_steps,
     origins::{Origins, Traced},
@@ -13,7 +17,7 @@ use crate::templates::{
 pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     let mut spec = workflow.spec.clone().unwrap_or_default();
     let origins = expand::resolve(&mut spec, &Size::new(Age::New), &mut Vec::new());
-    let mut found = Warnings(Vec::new(), &origins);
+    let mut found = Warnings(Vec::new(), &origins, matches!(spec.on_step_failure(), OnStepFailure::Unspecified | OnStepFailure::Cancel));
     for (path, steps) in
         [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)]
     {
@@ -22,7 +26,8 @@ pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     origins.trace(found.0)
 }
 
-struct Warnings<'o>(Vec<Problem>, &'o Origins);
+/// The last member is true if a failure cancels the other steps.
+struct Warnings<'o>(Vec<Problem>, &'o Origins, bool);
 
 impl Warnings<'_> {
     /// Returns true if one of the steps, at any depth, has `on_crash: fail` and nothing that undoes it.
@@ -35,6 +40,10 @@ impl Warnings<'_> {
             }
             let contains_once = inner_steps(step).is_some_and(|(kind, inner)| self.steps(&format!("{path}.{kind}.steps"), inner));
             self.0.extend(super::text_answer::warning(&path, step));
+            self.0.extend(failures::warnings(&path, step));
+            if let Some(Kind::ForEach(each)) = step.kind.as_ref().filter(|_| self.2) {
+                self.0.extend(failures::cancelled_cleanup(&path, each));
+            }
             let retry = step.retry.as_ref();
             let is_once = match &step.kind {
                 _ if step.read_only => false,
@@ -46,8 +55,8 @@ impl Warnings<'_> {
                     self.http(&path, http, retry);
                     http.on_crash() == OnCrash::Fail
                 }
-                Some(Kind::Emit(_)) => {
-                    self.emit(&path, retry);
+                Some(Kind::Emit(emit)) => {
+                    self.emit(&path, emit, retry);
                     false
                 }
                 _ => contains_once,
@@ -58,7 +67,7 @@ impl Warnings<'_> {
                     Some(compensation::Kind::Group(group)) => _ = self.steps(&format!("{path}.group.steps"), &mut group.steps),
                     Some(compensation::Kind::Task(task)) => self.task(&path, task, retry),
                     Some(compensation::Kind::Http(http)) => self.http(&path, http, retry),
-                    Some(compensation::Kind::Emit(_)) => self.emit(&path, retry),
+                    Some(compensation::Kind::Emit(emit)) => self.emit(&path, emit, retry),
                     Some(compensation::Kind::Gate(_) | compensation::Kind::Use(_)) | None => {}
                 }
                 continue;
@@ -81,6 +90,7 @@ impl Warnings<'_> {
     }
 
     fn http(&mut self, path: &str, http: &HttpStep, retry: Option<&RetryPolicy>) {
+        self.0.extend(private::of_http(path, http));
         let only_reads = match http.method.to_ascii_uppercase().as_str() {
             "" => http.body.is_none() && http.form.is_none(),
             method => matches!(method, "GET" | "HEAD" | "OPTIONS"),
@@ -101,7 +111,8 @@ impl Warnings<'_> {
         }
     }
 
-    fn emit(&mut self, path: &str, retry: Option<&RetryPolicy>) {
+    fn emit(&mut self, path: &str, emit: &EmitStep, retry: Option<&RetryPolicy>) {
+        self.0.extend(private::of_emit(path, emit));
         if is_single(retry) {
             let message = "if its node stops, the event is sent again in spite of `max_attempts: 1`";
             let hint = "receivers recognise it by its id; for at most once, use `http` with `on_crash: fail`";

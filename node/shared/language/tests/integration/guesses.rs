@@ -63,7 +63,7 @@ fn what_is_right_gets_no_warning() {
         command("command: \"#!/bin/sh\\nset -e\\ncd a\\nb\""),
         command("command: 'a; b | c', stop_on_error: false"),
         command("command: 'a; echo $?'"),
-        command("command: \"import os\\nprint(eval('${input.a}'), 1 | 2)\", interpreter: python"),
+        command("command: \"import os\\nprint(str('${input.a}'), 1 | 2)\", interpreter: python"),
         command("command: [a]") + ", defaults: {exec: {interpreter: bash}}",
         "steps: [{id: a, task: {type: http}, with: {order: 1}}]".to_owned(),
         "input_schema: {checkFormats: true, x-owner: a, properties: {type: {format: date}, b: {default: {c: 1}}}}".to_owned(),
@@ -122,4 +122,35 @@ fn a_date_is_checked_on_request_and_an_integer_has_no_fraction() {
     let schema = json!({"properties": {"a": {"items": {"type": "integer"}}, "b": {"type": "number"}}});
     let filled = with_defaults(&schema, &json!({"a": [12.0, 1.5, 1e30], "b": 12.0})).unwrap();
     assert_eq!(filled.to_string(), json!({"a": [12, 1.5, 1e30], "b": 12.0}).to_string());
+}
+
+#[test]
+fn what_is_meant_for_a_failure_and_would_not_work_gets_a_warning() {
+    let rule = |condition: &str| format!("task: {{type: exec}}, with: {{command: [a]}}, errors: [{{if: \"{condition}\", type: A}}]");
+    let each = |fields: &str| {
+        format!(
+            "for_each: {{in: [1], steps: [{{id: b, task: {{type: t}}{fields}}}, {{id: c, needs: [b], run_on: always, task: {{type: t}}}}]}}"
+        )
+    };
+    for (step, expected) in [
+        (rule("error.details.exitcode == 1"), "no-effect"),
+        (rule("error.details.exit_code == '1'"), "no-effect"),
+        (rule("error.type == 'QuorusAttemptTimeout'"), "no-effect"),
+        (rule("error.details.exit_code == 1 && error.details.results.cause == 'a'"), ""),
+        ("task: {type: t}, continue_on_error: [QuorusTimeout]".to_owned(), "unknown-value"),
+        ("task: {type: t}, continue_on_error: [QuorusStepTimeout, Own]".to_owned(), ""),
+        ("http: {url: 'http://127.0.0.1:80/${input.a}'}".to_owned(), "private-address"),
+        ("emit: {type: a, sinks: [{http: 'http://[::1]/'}]}".to_owned(), "private-address"),
+        ("http: {url: 'http://localhost', allow_private: true}".to_owned(), ""),
+        (each(""), "cancelled-cleanup"),
+        (each(", compensate: {task: {type: t}}"), ""),
+        ("for_each: {in: [3.9, 3.10], steps: [{id: b, set: 1}]}".to_owned(), "number-precision"),
+        ("task: {type: exec}, with: {interpreter: python, command: 'os.system(\"a ${input.a}\")'}".to_owned(), "value-as-code"),
+    ] {
+        let text = workflow(&format!("steps: [{{id: a, {step}}}]"));
+        let loaded = quorus_language::Library::default().warning_of_repeats().load(&text, "x.yaml").unwrap();
+        assert_eq!(loaded.warnings.iter().map(|found| found.code.as_str()).collect::<String>(), expected, "{step}");
+    }
+    let asks = "steps: [{id: a, timeout: 1h, approval: {approvers: [r], input_schema: {properties: {v: {default: '${input.v}'}}}}}]";
+    assert_eq!(load(&workflow(asks), "x.yaml").unwrap_err()[0].code, "expression-not-allowed");
 }

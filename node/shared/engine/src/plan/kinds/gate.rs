@@ -147,7 +147,9 @@ impl Compiler<'_> {
                 let path = format!("{}{below}.value", at.path);
                 if value.is_empty() {
                     let message = "nothing says which number of the answer is meant";
-                    self.error(path, "missing-value", message, "for example response.body.error_rate");
+                    let hint =
+                        "in `http`, write for example `value: response.body.error_rate`; to wait for a text, use `repeat` with `until`";
+                    self.error(path, "missing-value", message, hint);
                 } else {
                     self.placed(&path, ResponseValue::compile(value).map(|value| value.extension()));
                 }

@@ -233,5 +233,8 @@ impl Walk {
 fn is_used_as_text(path: &str) -> bool {
     let mut names = path.rsplit('.');
     let (name, parent) = (names.next().unwrap_or_default(), names.next().unwrap_or_default());
-    matches!(parent, "env" | "query" | "form" | "headers") || name.starts_with("command[") || name.to_lowercase().contains("version")
+    matches!(parent, "env" | "query" | "form" | "headers")
+        || name.starts_with("command[")
+        || (parent == "for_each" && name.starts_with("in["))
+        || name.to_lowercase().contains("version")
 }

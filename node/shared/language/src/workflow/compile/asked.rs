@@ -34,6 +34,12 @@ impl Compiler {
         };
         self.problems.extend(schema_keywords::check(path, &schema, true));
         remove_unfit(path, &mut schema, &mut self.problems);
+        for (name, _) in schema["properties"].as_object().into_iter().flatten().filter(|(_, one)| one["default"].to_string().contains("${"))
+        {
+            let problem =
+                Problem::error(format!("{path}.properties.{name}.default"), "expression-not-allowed", "a default is a fixed value");
+            self.problems.push(problem.with_hint("leave it out, and read the value as `steps.<id>.output.values.?name.orValue(...)`"));
+        }
         let members = json!({"approved_by": {"type": "array"}, "values": schema});
         let output_schema = json!({"type": "object", "properties": members, "additionalProperties": false});
         let with_these = schema.clone();
