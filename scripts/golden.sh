@@ -248,6 +248,9 @@ if ((format >= 6)); then
     quietly apply -f since-6.yaml --yes
     start unserved unserved
     start breaks breaks
+    # A signal with a start is stored as a request.
+    quietly runs signal told note --start told --signal-id note-1 --payload 1
+    until_run told succeeded
     start ordered ordered
     until_step ordered ask awaiting
     quietly runs approve ordered --role managers --input code=7 --as bob

@@ -111,6 +111,14 @@ spec:
       with: {command: 'exit "$CODE"', env: {CODE: "${steps.ask.output.values.code}"}}
       errors: [{if: "error.details.exit_code == 7", type: Seven, retryable: false}]
 ---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: told}
+spec:
+  steps:
+    - {id: note, signal: {name: note}}
+  output: told
+---
 # Its failure opens the breaker.
 api_version: quorus/v1
 kind: Workflow

@@ -30,9 +30,6 @@ const LATER_MS: i64 = 3 * 3_600_000;
 /// expire, also on a busy machine: the expected ends name attempts, and some steps have only one.
 const LEASE: &str = "10s";
 
-/// The length of a time up to its minute.
-const MINUTE: usize = "2026-11-24T22:10".len();
-
 /// How the runs of all archives end, and those that came with later formats.
 const ENDS: &str = include_str!("../../golden/ends.txt");
 const ENDS_SINCE_4: &str = include_str!("../../golden/ends-since-4.txt");
@@ -326,10 +323,15 @@ fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
             }
         }
         _ if then == now => {}
-        // A node converts this time to its own clock and back, which may change the milliseconds.
-        (Value::String(then), Value::String(now)) if place.ends_with(".opens_until") && then[..MINUTE] == now[..MINUTE] => {}
+        // A new coordinator adds the half second by which clocks may differ.
+        (Value::String(then), Value::String(now)) if place.ends_with(".opens_until") && is_within_a_second(then, now) => {}
         _ => found.push(format!("{place}: it was {then}, now it is {now}")),
     }
+}
+
+fn is_within_a_second(then: &str, now: &str) -> bool {
+    let [then, now] = [then, now].map(|time| time.parse::<prost_types::Timestamp>().unwrap());
+    (0..=1_000).contains(&((now.seconds - then.seconds) * 1_000 + i64::from(now.nanos - then.nanos) / 1_000_000))
 }
 
 async fn listed_runs(client: &Client, filter: &str) -> Vec<v1::Run> {
