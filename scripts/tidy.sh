@@ -61,6 +61,7 @@ forbid chaos/demo/Cargo.toml turmoil quorus-node-state
 forbid client/bench-options/Cargo.toml quorus-proto quorus-engine quorus-sdk quorus-node quorus-chaos tokio
 forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-language quorus-sdk quorus-node quorus-chaos
 forbid proto/rules/Cargo.toml tokio rand quorus
+forbid client/pods/Cargo.toml tokio rand quorus
 for manifest in client/Cargo.toml client/*/Cargo.toml; do
     forbid "$manifest" openraft rocksdb quorus-raft quorus-node quorus-chaos quorus-mutants quorus-benches
 done
