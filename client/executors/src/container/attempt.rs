@@ -106,6 +106,7 @@ impl Attempt {
         job.has_folder &= settings.storage.is_some();
         job.about.insert(CLUSTER_LABEL, context.cluster_id().to_owned());
         let profiles = shared.extras.profiles.choose(&job.profiles, &task.namespace, matches!(shared.runtime, Runtime::Pods(_)))?;
+        shared.runtime.lower_defaults(&mut job, &profiles)?;
         if job.volume.is_some() && shared.extras.volumes.is_none() {
             return Err(refused(
                 "VolumeNotAllowed",

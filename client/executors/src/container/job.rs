@@ -89,6 +89,9 @@ pub(super) struct Job {
     /// What is reserved, if that is not the limit.
     pub(super) cpu_request: Option<u64>,
     pub(super) memory_request: Option<u64>,
+    /// False if the step names no limit. Then the limit is the worker's maximum, if it has one.
+    pub(super) names_cpu_limit: bool,
+    pub(super) names_memory_limit: bool,
     pub(super) results: Results,
     pub(super) profiles: Vec<String>,
     /// Where the volume of the run is mounted.
@@ -97,6 +100,13 @@ pub(super) struct Job {
     /// True if the container gets `in/` and `out/`, even if they stay empty.
     pub(super) has_folder: bool,
     pub(super) allows_cut: bool,
+}
+
+/// What the operator sets for `cpu` or `memory`, in the units of a [`Job`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Amounts {
+    pub(super) request: Option<u64>,
+    pub(super) limit: Option<u64>,
 }
 
 impl Job {
@@ -167,6 +177,8 @@ impl Job {
             memory,
             cpu_request,
             memory_request,
+            names_cpu_limit: names_limit(input.cpu.as_ref()),
+            names_memory_limit: names_limit(input.memory.as_ref()),
             results: input.results,
             profiles: input.profiles.unwrap_or_default(),
             volume: input.volume,
@@ -174,6 +186,19 @@ impl Job {
             files: input.files.unwrap_or_default(),
             allows_cut: input.allow_truncated,
         })
+    }
+
+    /// Where the job only has the worker's maximum, takes the smaller amounts that the operator has set for its container.
+    pub(super) fn lower_defaults(&mut self, cpu: Amounts, memory: Amounts) {
+        for (is_named, request, limit, set) in [
+            (self.names_cpu_limit, &mut self.cpu_request, &mut self.cpu, cpu),
+            (self.names_memory_limit, &mut self.memory_request, &mut self.memory, memory),
+        ] {
+            let Some(limit) = limit.as_mut().filter(|_| !is_named) else { continue };
+            // A limit of 0 means none. A limit below the step's own request would be refused.
+            *limit = set.limit.filter(|smaller| (request.unwrap_or(1)..*limit).contains(smaller)).unwrap_or(*limit);
+            *request = request.or(set.request.filter(|request| request <= limit));
+        }
     }
 
     /// The file of each result, in the container.
@@ -262,6 +287,10 @@ fn resource(
         }
         amounts => Ok(amounts),
     }
+}
+
+fn names_limit(amount: Option<&Value>) -> bool {
+    amount.is_some_and(|amount| !amount.is_object() || !amount["limit"].is_null())
 }
 
 fn within(member: &str, asked: Option<u64>, max: Option<u64>, show: fn(u64) -> String) -> Result<Option<u64>, TaskError> {

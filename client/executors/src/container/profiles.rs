@@ -6,7 +6,7 @@ use quorus_sdk::TaskError;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{PodTemplate, job::refused, run_option};
+use super::{PodTemplate, job::refused, pods::read_yaml, run_option};
 
 /// What a step gets if it names the profile.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl FromStr for Profile {
 
     /// Reads YAML or JSON.
     fn from_str(text: &str) -> Result<Self, String> {
-        let value: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+        let value = read_yaml(text)?;
         let expected = "a profile has `namespaces`, and `pod`, `run_options` or both";
         let Written { namespaces, pod, run_options } = serde_json::from_value(value).map_err(|error| format!("{error}; {expected}"))?;
         if pod.is_none() && run_options.is_none() {

@@ -11,6 +11,7 @@ use super::{
     job::Job,
     phase::{Found, Trouble},
     pods::Pods,
+    profiles::Profile,
 };
 use crate::{files::StoredFile, results::Contents};
 
@@ -38,6 +39,15 @@ impl Runtime {
             Self::Engine(_) => TaskError::failed("ContainerLost", format!("{} was removed", self.name(job))),
             Self::Pods(_) => TaskError::failed("Evicted", format!("{} was deleted", self.name(job))),
         }
+    }
+
+    /// Gives a job the smaller resources of its profiles, where it only has the worker's maximum. Fails if they don't fit together.
+    pub(super) fn lower_defaults(&self, job: &mut Job, profiles: &[Profile]) -> Result<(), TaskError> {
+        match self {
+            Self::Engine(engine) => engine.lower_defaults(job, profiles),
+            Self::Pods(pods) => pods.lower_defaults(job, profiles)?,
+        }
+        Ok(())
     }
 
     pub(super) async fn find(&self, attempt: &Attempt) -> Result<Option<Found>, Trouble> {

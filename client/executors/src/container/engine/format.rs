@@ -6,7 +6,7 @@ use quorus_sdk::TaskError;
 use serde_json::Value;
 
 use super::super::{
-    job::{FOLDER, Job, KEY_LABEL, TMP, TOKEN_LABEL, cores},
+    job::{Amounts, FOLDER, Job, KEY_LABEL, TMP, TOKEN_LABEL, cores},
     phase::{End, Exit, Phase, out_of_memory},
 };
 
@@ -83,6 +83,23 @@ pub(super) fn create(job: &Job, options: &[String]) -> Vec<String> {
     all.push(job.image.clone());
     all.extend(job.command.iter().skip(1).chain(&job.args).cloned());
     all
+}
+
+/// Gives a job the limits of these options, where it only has the worker's maximum.
+pub(super) fn lower_defaults(job: &mut Job, options: &[String]) {
+    let last = |names: &[&str]| options.iter().rev().find_map(|option| names.iter().find_map(|name| option.strip_prefix(name)));
+    let limit = |amount: Option<f64>| Amounts { request: None, limit: amount.map(|amount| amount.round() as u64) };
+    let cpu = last(&["--cpus="]).and_then(|cores| cores.parse::<f64>().ok()).map(|cores| cores * 1000.0);
+    job.lower_defaults(limit(cpu), limit(last(&["--memory=", "-m="]).and_then(bytes)));
+}
+
+/// Reads a size such as `256m` or `1.5GiB`. For the engines, all units are powers of 1,024.
+fn bytes(size: &str) -> Option<f64> {
+    let size = size.to_ascii_lowercase();
+    let size = size.trim_end_matches(['i', 'b']);
+    let scaled = ['k', 'm', 'g', 't'].into_iter().zip(1..).find_map(|(unit, power)| Some((size.strip_suffix(unit)?, power)));
+    let (number, power) = scaled.unwrap_or((size, 0));
+    Some(number.trim_end().parse::<f64>().ok()? * 1024_f64.powi(power))
 }
 
 /// True if a folder is copied into the container before its start.
@@ -198,6 +215,19 @@ mod tests {
         for options in ["--tmpfs=/run", "--read-only --volume=/tmp", "--volume=a:/tmp/w:rw --tmpfs=/tmp", "--mount=type=volume,dst=/tmp"] {
             assert!(passes(options), "{options}");
         }
+    }
+
+    #[test]
+    fn the_maximum_of_the_worker_does_not_replace_a_smaller_limit_of_an_option() {
+        let limits = |options: &[&str], memory: Value| {
+            let mut job = job(json!({"image": "debian", "memory": memory})).unwrap();
+            job.cpu = Some(2000);
+            lower_defaults(&mut job, &options.iter().map(ToString::to_string).collect::<Vec<_>>());
+            (job.cpu.unwrap(), job.memory.unwrap() >> 20)
+        };
+        assert_eq!(limits(&["--memory=64m", "--cpus=0.5", "-m=0.25GiB"], Value::Null), (500, 256));
+        assert_eq!(limits(&["--memory=2g", "--cpus=0"], Value::Null), (2000, 1024));
+        assert_eq!(limits(&["--memory=64m"], json!("512MiB")), (2000, 512));
     }
 
     #[test]

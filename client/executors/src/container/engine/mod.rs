@@ -27,6 +27,7 @@ use super::{
     folder::open_to_all,
     job::{FOLDER, Job, KEY_LABEL, RESULTS_FOLDER},
     phase::{Found, Phase, Trouble, image_unavailable, not_started},
+    profiles::Profile,
     program::Program,
     volumes::RUN_LABEL,
 };
@@ -107,12 +108,20 @@ impl Engine {
         Ok(Some(Found { token: job.token, phase, is_leaving: false, secret: None }))
     }
 
+    /// The options of the worker, and then those of the profiles.
+    fn options_for(&self, job: &Job, profiles: &[Profile]) -> Vec<String> {
+        let of_profiles = profiles.iter().flat_map(|profile| profile.run_options.iter().flatten());
+        self.options.iter().chain(of_profiles.filter(|option| !format::sets_variable_of(job, option))).cloned().collect()
+    }
+
+    pub(super) fn lower_defaults(&self, job: &mut Job, profiles: &[Profile]) {
+        format::lower_defaults(job, &self.options_for(job, profiles));
+    }
+
     pub(super) async fn create(&self, attempt: &Attempt) -> Result<(), Trouble> {
         let (job, name) = (&attempt.job, attempt.job.attempt_name());
         let variables = Variables::of(job, &|text| attempt.context.without_secrets(text, None) != text)?;
-        let of_profiles = attempt.profiles.iter().flat_map(|profile| profile.run_options.iter().flatten());
-        let options: Vec<_> =
-            self.options.iter().chain(of_profiles.filter(|option| !format::sets_variable_of(job, option))).cloned().collect();
+        let options = self.options_for(job, &attempt.profiles);
         format::check_results(job, &options)?;
         if attempt.context.task().attempt > 1 {
             self.remove_earlier(job).await.map_err(Trouble::Passing)?;

@@ -1,11 +1,10 @@
-//! The pod and the Secret of a job. Later layers win: the defaults, the template of the operator, the profiles of the step, and the job.
+//! The pod and the Secret of a job. Later layers win: the defaults, the template with the profiles of the step, and the job.
 //!
 //! With files or results, a pod has up to three containers that run one after the other: `fetch`, `step` and `store`. So the step needs no
 //! wrapper, and gets no credentials of the storage. After a failure of the step, `store` does not run. Then Kubernetes stops
 //! the sidecar `keep`, which stores the outputs before it ends.
 
-use std::str::FromStr;
-
+use quorus_pods::{Conflict, merge};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -15,14 +14,12 @@ use super::{
         volumes::{RUN_LABEL, RunVolumes},
     },
     claims::CLAIM_ANNOTATION,
+    template::{FILES, PodTemplate, STEP},
 };
 
 pub(super) const FETCH: &str = "fetch";
-pub(super) const STEP: &str = "step";
 pub(super) const STORE: &str = "store";
 pub(super) const KEEP: &str = "keep";
-/// The container of a template that has the settings of `fetch` and `store`.
-const FILES: &str = "files";
 
 /// The annotation with the name of the pod's Secret.
 pub(super) const SECRET_ANNOTATION: &str = "quorus/secret";
@@ -43,72 +40,6 @@ const KEEP_MEMORY: u64 = 16 << 20;
 /// With these, Istio and Linkerd start their proxy before the init containers, which have no network otherwise.
 const PROXY_FIRST: [&str; 2] = ["sidecar.istio.io/nativeSidecar", "config.beta.linkerd.io/proxy-enable-native-sidecar"];
 
-/// A Pod with what the operator sets for all steps. Its container `step` has the settings of the step's container, and
-/// `files` has those of the containers that copy files.
-#[derive(Clone, Debug, Default)]
-pub struct PodTemplate {
-    pod: Map<String, Value>,
-    step: Value,
-    files: Value,
-}
-
-impl FromStr for PodTemplate {
-    type Err = String;
-
-    /// Reads YAML or JSON.
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::of(serde_saphyr::from_str(text).map_err(|error| error.to_string())?)
-    }
-}
-
-impl PodTemplate {
-    pub(in super::super) fn of(pod: Value) -> Result<Self, String> {
-        let Value::Object(mut pod) = pod else {
-            return Err("expected a Pod, with `spec`".to_owned());
-        };
-        if let Some(kind) = pod.get("kind").filter(|kind| **kind != "Pod") {
-            return Err(format!("`kind` is {kind}, expected Pod"));
-        }
-        if let Some(name) = pod.keys().find(|name| !["apiVersion", "kind", "metadata", "spec"].contains(&name.as_str())) {
-            return Err(format!("a Pod has no `{name}`; its settings are below `spec`"));
-        }
-        let mut template = Self::default();
-        match pod.get_mut("spec").and_then(Value::as_object_mut).and_then(|spec| spec.remove("containers")) {
-            None | Some(Value::Null) => {}
-            Some(Value::Array(containers)) => {
-                for container in containers {
-                    match container["name"].as_str() {
-                        Some(STEP) => template.step = container,
-                        Some(FILES) => template.files = container,
-                        _ => {
-                            let remedy = "write a sidecar into `initContainers`, with `restartPolicy: Always`";
-                            return Err(format!(
-                                "a container has the name {}, expected `{STEP}` or `{FILES}`; {remedy}",
-                                container["name"]
-                            ));
-                        }
-                    }
-                }
-            }
-            Some(_) => return Err("`spec.containers` must be a list".to_owned()),
-        }
-        if let Some(name) = ["image", "command", "args"].into_iter().find(|name| template.step.get(name).is_some()) {
-            return Err(format!("the container `{STEP}` has `{name}`, which each step chooses"));
-        }
-        Ok(Self { pod, ..template })
-    }
-
-    /// True if the containers that copy files have a volume of the operator.
-    pub(super) fn mounts_for_files(&self) -> bool {
-        self.files.get("volumeMounts").is_some()
-    }
-
-    /// True if the template has the image of the containers that copy files.
-    pub(super) fn has_files_image(&self) -> bool {
-        self.files.get("image").is_some()
-    }
-}
-
 /// What the pods of a worker have in common.
 #[derive(Debug, Default)]
 pub(super) struct Common {
@@ -121,8 +52,13 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// `secret` is the name that the pod's Secret will have.
-    pub(super) fn pod(&self, job: &Job, profiles: &[Profile], secret: &str, claim: &str) -> Value {
+    /// The worker's template with the profiles of a step.
+    pub(super) fn template_with(&self, profiles: &[Profile]) -> Result<PodTemplate, Conflict> {
+        self.template.with(profiles.iter().filter_map(|profile| profile.pod.as_ref()))
+    }
+
+    /// `template` is from [`Common::template_with`]. `secret` is the name that the pod's Secret will have.
+    pub(super) fn pod(&self, job: &Job, template: &PodTemplate, secret: &str, claim: &str) -> Value {
         let has_store = !job.files.outputs.is_empty() || !job.results.is_empty();
         let mut pod = json!({"spec": {
             "automountServiceAccountToken": false,
@@ -132,13 +68,11 @@ impl Common {
         if job.has_folder || has_store {
             pod["metadata"] = json!({"annotations": Map::from_iter(PROXY_FIRST.map(|name| (name.to_owned(), json!("true"))))});
         }
-        let (mut step, mut files) = (without_privileges(), without_privileges());
-        merge(&mut files, json!({"resources": copy_resources(job).filter(|_| self.template.files.get("resources").is_none())}));
-        for layer in std::iter::once(&self.template).chain(profiles.iter().filter_map(|profile| profile.pod.as_ref())) {
-            merge(&mut pod, Value::Object(layer.pod.clone()));
-            merge(&mut step, layer.step.clone());
-            merge(&mut files, layer.files.clone());
-        }
+        let [mut step, mut files] = [STEP, FILES].map(|name| least_privileges(template.container(name)));
+        merge(&mut files, json!({"resources": copy_resources(job).filter(|_| self.template.container(FILES).get("resources").is_none())}));
+        merge(&mut pod, template.without_containers());
+        merge(&mut step, template.container(STEP).clone());
+        merge(&mut files, template.container(FILES).clone());
         merge(&mut step, step_of(job, secret));
         self.add_run_volume(job, &mut pod, &mut step);
         let mut shared = Vec::new();
@@ -261,28 +195,15 @@ pub(super) fn secret(job: &Job, name: &str, uid: &str, transfer: Option<String>)
     json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "immutable": true, "stringData": data})
 }
 
-fn without_privileges() -> Value {
-    json!({"securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}})
+/// The defaults of a container with these settings.
+fn least_privileges(settings: &Value) -> Value {
+    json!({"securityContext": {"allowPrivilegeEscalation": can_escalate(settings), "capabilities": {"drop": ["ALL"]}}})
 }
 
-/// Mappings are merged, and null changes nothing. Lists are joined, but an entry replaces one with the same name and mount path.
-fn merge(base: &mut Value, over: Value) {
-    match (base, over) {
-        (_, Value::Null) => {}
-        (Value::Object(base), Value::Object(over)) => {
-            for (name, value) in over.into_iter().filter(|(_, value)| !value.is_null()) {
-                merge(base.entry(name).or_insert(Value::Null), value);
-            }
-        }
-        (Value::Array(base), Value::Array(over)) => {
-            let is_replaced = |old: &Value| {
-                over.iter().any(|new| new["name"].is_string() && new["name"] == old["name"] && new["mountPath"] == old["mountPath"])
-            };
-            base.retain(|old| !is_replaced(old));
-            base.extend(over);
-        }
-        (base, over) => *base = over,
-    }
+/// Kubernetes refuses `allowPrivilegeEscalation: false` for a container that is privileged or has `CAP_SYS_ADMIN`.
+fn can_escalate(container: &Value) -> bool {
+    let context = &container["securityContext"];
+    context["privileged"] == true || context["capabilities"]["add"].as_array().is_some_and(|added| added.contains(&json!("CAP_SYS_ADMIN")))
 }
 
 #[cfg(test)]
@@ -291,6 +212,11 @@ mod tests {
     use crate::container::job::tests::job;
 
     fn pod(template: &str, with: Value) -> Value {
+        with_profiles(template, &[], with)
+    }
+
+    /// Each profile is the `spec` of its pod. The worker's `--max-memory` is 1GiB.
+    fn with_profiles(template: &str, profiles: &[&str], with: Value) -> Value {
         let common = Common {
             template: template.parse().unwrap(),
             files_image: Some("quorus".to_owned()),
@@ -298,7 +224,76 @@ mod tests {
             volumes: None,
             has_sidecars: true,
         };
-        common.pod(&job(with).unwrap(), &[], "own", "50/a")
+        let profile = |spec: &&str| format!("{{namespaces: [a], pod: {{spec: {spec}}}}}").parse().unwrap();
+        let template = common.template_with(&profiles.iter().map(profile).collect::<Vec<_>>()).unwrap();
+        let mut job = job(with).unwrap();
+        template.lower_defaults(&mut job);
+        common.pod(&job, &template, "own", "50/a")
+    }
+
+    /// The container of a step with one profile, which has these settings for it.
+    fn step_with(settings: &str, with: Value) -> Value {
+        with_profiles("spec: {}", &[&format!("{{containers: [{{name: step, {settings}}}]}}")], with)["spec"]["containers"][0].take()
+    }
+
+    #[test]
+    fn a_pod_has_the_requirements_of_its_template_and_of_each_profile_in_one_term() {
+        let only = |key: &str| {
+            let required = json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": ["1"]}]}]});
+            json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}}).to_string()
+        };
+        let pod = with_profiles(&format!("spec: {}", only("a")), &[&only("b"), &only("c")], json!({"image": "debian"}));
+        let terms = &pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+        let requirements = ["a", "b", "c"].map(|key| json!({"key": key, "operator": "In", "values": ["1"]}));
+        assert_eq!(*terms, json!([{"matchExpressions": requirements}]));
+    }
+
+    #[test]
+    fn a_variable_that_a_profile_or_the_step_replaces_stays_before_its_readers() {
+        let template = "spec: {containers: [{name: step, env: [{name: HOST, value: a}, {name: DB}, {name: URL, value: $(HOST)/$(DB)}]}]}";
+        let profile = "{containers: [{name: step, env: [{name: HOST, value: b}]}]}";
+        let pod = with_profiles(template, &[profile], json!({"image": "debian", "env": {"DB": "c"}}));
+        let env = &pod["spec"]["containers"][0]["env"];
+        assert_eq!([&env[0]["value"], &env[1]["valueFrom"]["secretKeyRef"]["key"], &env[2]["name"]], ["b", "DB", "URL"]);
+    }
+
+    #[test]
+    fn the_maximum_of_the_worker_does_not_replace_smaller_resources() {
+        const MIB: u64 = 1 << 20;
+        for (resources, memory, expected) in [
+            ("{limits: {memory: 256Mi}}", json!(null), [256, 256]),
+            ("{limits: {memory: 256Mi}, requests: {memory: 64Mi}}", json!(null), [64, 256]),
+            ("{requests: {memory: 64Mi}}", json!(null), [64, 1024]),
+            ("{limits: {memory: 2Gi}, requests: {memory: 2Gi}}", json!(null), [1024, 1024]),
+            ("{limits: {memory: 256Mi}, requests: {memory: 64Mi}}", json!("1GiB"), [1024, 1024]),
+            ("{limits: {memory: 256Mi}, requests: {memory: 64Mi}}", json!({"request": "128MiB"}), [128, 256]),
+            ("{limits: {memory: 256Mi}}", json!({"request": "512MiB"}), [512, 1024]),
+        ] {
+            let step = step_with(&format!("resources: {resources}"), json!({"image": "debian", "memory": memory}));
+            let amounts = ["requests", "limits"].map(|side| step["resources"][side]["memory"].clone());
+            assert_eq!(amounts, expected.map(|mebibytes| json!((mebibytes * MIB).to_string())), "{resources} {memory}");
+        }
+    }
+
+    #[test]
+    fn only_a_privileged_container_may_gain_privileges() {
+        for (context, expected) in [
+            ("{privileged: true}", true),
+            ("{capabilities: {add: [CAP_SYS_ADMIN]}}", true),
+            ("{privileged: false, capabilities: {add: [CHOWN]}}", false),
+            ("{privileged: true, allowPrivilegeEscalation: false}", false),
+        ] {
+            let step = step_with(&format!("securityContext: {context}"), json!({"image": "debian"}));
+            assert_eq!(step["securityContext"]["allowPrivilegeEscalation"], expected, "{context}");
+        }
+    }
+
+    #[test]
+    fn a_mode_with_a_leading_zero_is_octal() {
+        let volumes = |name: &str| format!("{{volumes: [{{name: {name}, secret: {{secretName: '0400', defaultMode: 0400}}}}]}}");
+        let pod = with_profiles(&format!("spec: {}", volumes("a")), &[&volumes("b")], json!({"image": "debian"}));
+        let secret = json!({"secretName": "0400", "defaultMode": 256});
+        assert_eq!(pod["spec"]["volumes"], json!([{"name": "a", "secret": secret}, {"name": "b", "secret": secret}]));
     }
 
     #[test]
@@ -321,19 +316,6 @@ mod tests {
         assert_eq!(first[3]["volumeMounts"], json!([{"name": "cache"}, {"name": FILES_VOLUME, "mountPath": FOLDER}]));
         assert!(first[3].get("envFrom").is_none());
         assert_eq!(pod["spec"]["containers"][0]["envFrom"], json!([{"secretRef": {"name": "s3"}}]));
-    }
-
-    #[test]
-    fn a_wrong_template_for_pods_is_explained() {
-        for (template, expected) in [
-            ("kind: Job", "expected Pod"),
-            ("nodeSelector: {a: b}", "below `spec`"),
-            ("spec: {containers: [{name: main}]}", "expected `step` or `files`"),
-            ("spec: {containers: [{name: step, image: a}]}", "which each step chooses"),
-        ] {
-            let error = template.parse::<PodTemplate>().unwrap_err();
-            assert!(error.contains(expected), "{error}");
-        }
     }
 
     #[test]

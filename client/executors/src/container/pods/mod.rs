@@ -8,6 +8,7 @@ mod claims;
 mod manifest;
 mod stamped;
 mod status;
+mod template;
 mod transfer;
 mod upkeep;
 
@@ -22,14 +23,15 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-pub use manifest::PodTemplate;
+pub use template::PodTemplate;
+pub(super) use template::read_yaml;
 pub use transfer::Transfer;
 
 use super::{
     Extras, Settings,
     attempt::Attempt,
     folder::Folder,
-    job::{Job, TOKEN_LABEL},
+    job::{Job, TOKEN_LABEL, refused},
     phase::{Found, Phase, Trouble},
     profiles::Profile,
     volumes::{RUN_LABEL, RunVolumes},
@@ -40,8 +42,9 @@ use crate::{
 };
 use api::{Api, Refusal};
 use claims::{CLAIM_ANNOTATION, Known};
-use manifest::{Common, KEEP, STEP, STORE};
+use manifest::{Common, KEEP, STORE};
 use stamped::Stamped;
+use template::STEP;
 use transfer::Transferred;
 
 /// Filters of logs name this target.
@@ -157,8 +160,17 @@ impl Pods {
         let outputs = settings.storage.iter().map(|_| "sample".to_owned()).collect();
         let (name, image, files) = ("quorus-sample".to_owned(), "sample".to_owned(), Files { outputs, ..Files::default() });
         let (cpu, memory) = (settings.rules.cpu_max, settings.rules.memory_max);
-        let job = Job { name, image, has_folder: !files.is_empty(), files, cpu, memory, ..Job::default() };
-        match self.api.create("pods?dryRun=All&fieldValidation=Strict", &self.common.pod(&job, profiles, "quorus-sample", "")).await {
+        let mut job = Job { name, image, has_folder: !files.is_empty(), files, cpu, memory, ..Job::default() };
+        let template = match self.common.template_with(profiles) {
+            Ok(template) => template,
+            // Steps with other profiles can run, and so can those with a second profile that allows more values.
+            Err(conflict) => {
+                warn!(target: LOG, error = %conflict, source, "a profile does not fit `--template`, so a step with it alone will fail");
+                return Ok(());
+            }
+        };
+        template.lower_defaults(&mut job);
+        match self.api.create("pods?dryRun=All&fieldValidation=Strict", &self.common.pod(&job, &template, "quorus-sample", "")).await {
             Ok(_) => Ok(()),
             Err(Refusal { code: Refusal::NOT_FOUND, message }) => Err(format!("Kubernetes would refuse the worker's pods: {message}")),
             Err(refusal) if status::is_mistake(&refusal) => {
@@ -170,6 +182,21 @@ impl Pods {
                 Ok(())
             }
         }
+    }
+
+    /// Gives a job the resources of the template and of its profiles, where it only has the worker's maximum.
+    pub(super) fn lower_defaults(&self, job: &mut Job, profiles: &[Profile]) -> Result<(), TaskError> {
+        self.template_for(job, profiles).map(|template| template.lower_defaults(job))
+    }
+
+    fn template_for(&self, job: &Job, profiles: &[Profile]) -> Result<PodTemplate, TaskError> {
+        self.common.template_with(profiles).map_err(|conflict| {
+            let names = job.profiles.join(", ");
+            refused(
+                "ProfileNotAllowed",
+                format!("the step's profiles ({names}) and the worker's `--template` don't fit together: {conflict}"),
+            )
+        })
     }
 
     /// Asks the server.
@@ -209,7 +236,7 @@ impl Pods {
         }
         // The Secret of an earlier pod may not be deleted yet.
         let secret = format!("{}-{:08x}", job.name, rand::random::<u32>());
-        let pod = self.common.pod(job, &attempt.profiles, &secret, &self.new_claim());
+        let pod = self.common.pod(job, &self.template_for(job, &attempt.profiles)?, &secret, &self.new_claim());
         let pod = self.api.create(PODS, &pod).await.map_err(status::trouble)?;
         self.adopt(attempt, &self.found(job, &pod)).await
     }

@@ -10,7 +10,8 @@ use super::{
     },
     api::Refusal,
     claims::CONFIRM_WITHIN,
-    manifest::{FETCH, SECRET_ANNOTATION, STEP, STORE},
+    manifest::{FETCH, SECRET_ANNOTATION, STORE},
+    template::STEP,
 };
 
 /// The kubelet never gets an image after these.
