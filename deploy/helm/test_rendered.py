@@ -130,6 +130,10 @@ def test_no_pod_has_privileges_and_only_the_worker_for_pods_can_call_kubernetes(
     assert [found["metadata"]["namespace"] for found in everything.values() if "Role" in found["kind"]] == ["steps", "steps"]
 
 
+def test_a_worker_for_pods_may_list_events(everything):
+    assert {"apiGroups": [""], "resources": ["events"], "verbs": ["list"]} in everything["Role/quorus-worker-steps.flows"]["rules"]
+
+
 def test_workers_get_only_the_root_and_a_key_for_their_queues():
     objects = render({"workers": {"default": None, "build": {"queues": ["build", "test"]}, "gpu": {"keySecret": "own"}}})
     assert objects["ConfigMap/quorus-queues"]["data"]["worker.queues"] == "build\ntest"

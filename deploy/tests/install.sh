@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-deploy/apt.sh aardvark-dns busybox-static catatonit containerd containernetworking-plugins curl docker.io iproute2 iptables \
-    lintian man-db mmdebstrap netavark openssl podman procps runc
+deploy/apt.sh aardvark-dns busybox-static catatonit containerd containernetworking-plugins curl docker.io docker-registry \
+    iproute2 iptables lintian man-db mmdebstrap netavark openssl podman procps runc
 
 folder=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}/kubernetes
 if [[ ! -f $folder/installed ]]; then

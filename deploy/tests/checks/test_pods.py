@@ -201,6 +201,64 @@ def test_profiles_give_steps_their_accounts_and_volumes(cluster, pods, tmp_path)
     assert "the profile `broken`" in (tmp_path / "process-2.log").read_text()
 
 
+def test_profiles_loosen_neither_each_other_nor_the_template(cluster, pods, far, tmp_path):
+    def only(key, operator, *values):
+        terms = [{"matchExpressions": [{"key": key, "operator": operator, "values": values}]}]
+        return {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}
+
+    cluster.serve()
+    host = "kubernetes.io/hostname"
+    specs = {"far": only(host, "In", far), "near": only(host, "In", "sandbox"), "other": only(host, "In", "other")}
+    specs["unzoned"] = only("topology.kubernetes.io/zone", "DoesNotExist")
+    template = {"spec": {**only(host, "In", far, "sandbox"), "tolerations": [{"key": far, "operator": "Exists"}]}}
+    (tmp_path / "template.json").write_text(json.dumps(template))
+    written = {name: {"namespaces": ["*"], "pod": {"spec": spec}} for name, spec in specs.items()}
+    pods.worker("--template", tmp_path / "template.json", "--start-timeout=60s", *profiles(tmp_path, **written))
+    for name, chosen, machine in [("both", ["near", "far", "unzoned"], far), ("within", ["other", "near"], "sandbox")]:
+        cluster.start(name, {"command": COUNT, "profiles": chosen})
+        cluster.until_logged(name, "line 2.")
+        assert pod_of(pods, name)["spec"]["nodeName"] == machine
+        cluster.quorus("runs", "terminate", name)
+    cluster.start("beyond", {"command": ["true"], "profiles": ["other"]})
+    cluster.start("neither", {"command": ["true"], "profiles": ["near", "unzoned"]})
+    assert cluster.failure("beyond")["type"] == "ProfileNotAllowed"
+    assert "didn't match Pod's node affinity" in cluster.failure("neither")["message"]
+    until("nothing is left", lambda: not pods.all())
+
+
+def test_a_profile_can_have_privileges_an_octal_mode_and_a_smaller_limit(cluster, pods, tmp_path):
+    cluster.serve()
+    create(pods.namespace, "Secret", "key", stringData={"key": "a"})
+    flags = profiles(tmp_path)
+    (tmp_path / "profiles/privileged.yaml").write_text(
+        "{namespaces: ['*'], pod: {spec: {containers: [{name: step, securityContext: {privileged: true}}]}}}"
+    )
+    step = "{name: step, volumeMounts: [{name: key, mountPath: /key}], resources: {limits: {memory: 64Mi}}}"
+    spec = f"volumes: [{{name: key, secret: {{secretName: key, defaultMode: 0400}}}}], containers: [{step}]"
+    (tmp_path / "profiles/key.yaml").write_text(f"{{namespaces: ['*'], pod: {{spec: {{{spec}}}}}}}")
+    pods.worker("--max-memory=8GiB", *flags)
+    cluster.start("small", {"command": f"stat -Lc 'mode %a' /key/key; {COUNT}", "profiles": ["key"]})
+    cluster.until_logged("small", "mode 400")
+    assert pod_of(pods, "small")["spec"]["containers"][0]["resources"]["limits"] == {"memory": str(64 << 20)}
+    cluster.quorus("runs", "terminate", "small")
+
+
+@pytest.mark.parametrize("may_list_events", [True, False])
+def test_a_pod_that_lacks_a_volume_says_so_if_the_role_allows_it(cluster, pods, tmp_path, may_list_events):
+    cluster.serve()
+    if may_list_events:
+        pods.allow("events", "list")
+    spec = {"volumes": [{"name": "data", "configMap": {"name": "absent"}}]}
+    spec["containers"] = [{"name": "step", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}]
+    pods.worker("--start-timeout=30s", *profiles(tmp_path, data={"namespaces": ["*"], "pod": {"spec": spec}}))
+    cluster.start("waits", {"command": ["true"], "profiles": ["data"]})
+    failure = cluster.failure("waits")
+    cause = 'configmap "absent" not found' if may_list_events else "it may still be pulling its image"
+    assert failure["type"] == "ContainerNotStarted" and cause in failure["message"], failure
+    assert ("may not list events" in (tmp_path / "process-1.log").read_text()) != may_list_events
+    until("nothing is left", lambda: not pods.all())
+
+
 def test_a_pod_that_a_webhook_denies_fails_at_once_with_the_whole_reason(cluster, pods, webhook, tmp_path):
     cluster.serve()
     pods.worker()

@@ -17,6 +17,7 @@ use super::{
     job::{Job, refused},
     logs::Logs,
     phase::{Begin, End, Exit, Phase, Trouble},
+    pods::Events,
     profiles::Profile,
     runtime::Runtime,
     volumes::CLUSTER_LABEL,
@@ -206,7 +207,7 @@ impl Attempt {
                 Err(Trouble::Final(error)) => return Err(error),
                 Err(Trouble::Passing(why)) => why,
             };
-            self.wait_for_start(began, &why)?;
+            self.wait_for_start(began.elapsed(), &why)?;
             self.unless_cancelled(sleep(backoff.failed())).await?;
         }
     }
@@ -254,9 +255,9 @@ impl Attempt {
     }
 
     /// Tells the reason of the wait. Fails if it has lasted too long.
-    fn wait_for_start(&self, since: Instant, why: &str) -> Result<(), TaskError> {
+    fn wait_for_start(&self, waited: Duration, why: &str) -> Result<(), TaskError> {
         let limit = self.settings().start_timeout;
-        if since.elapsed() >= limit {
+        if waited >= limit {
             let why = if why.is_empty() { "it may still be pulling its image" } else { why };
             let name = self.shared.runtime.name(&self.job);
             let message = format!("{name} has not started within the worker's `--start-timeout` of {} s: {why}", limit.as_secs());
@@ -313,7 +314,7 @@ impl Attempt {
 
     async fn poll(&self, began: Instant, is_running: &Notify, log_has_ended: &Notify) -> End {
         let runtime = &self.shared.runtime;
-        let (mut pause, mut waits_since) = (PAUSE_MIN, Some(began));
+        let (mut pause, mut wait) = (PAUSE_MIN, Some((began, Events::default())));
         // A look at a pod sends no request.
         let pause_running_max = if matches!(runtime, Runtime::Pods(_)) { PAUSE_MAX } else { PAUSE_RUNNING_MAX };
         loop {
@@ -328,16 +329,22 @@ impl Attempt {
                         if found.is_leaving && self.context.cancellation().is_none() {
                             self.note(&format!("{} is being deleted, and has not ended yet", runtime.name(&self.job)));
                         }
-                        (pause_max, waits_since) = (pause_running_max, None);
+                        (pause_max, wait) = (pause_running_max, None);
                     }
                     Phase::Copying => {
                         self.context.progress();
-                        waits_since = None;
+                        wait = None;
                     }
                     Phase::Waiting(_) | Phase::Unstarted => {
                         self.context.progress();
-                        let why = if let Phase::Waiting(why) = &found.phase { why.as_str() } else { "" };
-                        if let Err(error) = self.wait_for_start(*waits_since.get_or_insert_with(Instant::now), why) {
+                        let (since, events) = wait.get_or_insert_with(|| (Instant::now(), Events::default()));
+                        let waited = since.elapsed();
+                        let why = match (&found.phase, runtime) {
+                            (Phase::Waiting(why), _) if !why.is_empty() => why,
+                            (_, Runtime::Pods(pods)) => events.reason(waited, self.settings().start_timeout, pods.events(&found)).await,
+                            (_, Runtime::Engine(_)) => "",
+                        };
+                        if let Err(error) = self.wait_for_start(waited, why) {
                             return End::Failed(error, None);
                         }
                     }

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | both | `job.rs`, `images.rs`, `profiles.rs`: what to run. `phase.rs`: what a state means | `attempt.rs`, `logs.rs`, `folder.rs`, `volumes.rs` |
 //! | podman, Docker | `engine/format.rs` | `engine/mod.rs`, `engine/guard.rs` |
-//! | Kubernetes | `pods/template.rs`, `pods/manifest.rs`, `pods/status.rs`, `pods/claims.rs`, `pods/stamped.rs` | `pods/mod.rs`, `pods/api.rs`, `pods/upkeep.rs`, `pods/transfer.rs` |
+//! | Kubernetes | `pods/template.rs`, `pods/manifest.rs`, `pods/status.rs`, `pods/claims.rs`, `pods/stamped.rs` | `pods/mod.rs`, `pods/api.rs`, `pods/events.rs`, `pods/upkeep.rs`, `pods/transfer.rs` |
 //!
 //! Invariants:
 //! - The name of a container follows from its task, and an attempt looks for it before it creates one. So neither a restart

@@ -16,6 +16,8 @@ pub(super) struct Found {
     pub(super) phase: Phase,
     /// True while it is being deleted.
     pub(super) is_leaving: bool,
+    /// False for a pod that waits for the scheduler.
+    pub(super) has_machine: bool,
     /// For a pod: its uid, and the name of the Secret that has its environment.
     pub(super) secret: Option<(String, String)>,
 }
@@ -154,7 +156,7 @@ mod tests {
             (6, Phase::Running, true, Begin::Replace),
             (8, exited(1), false, Begin::Yield),
         ] {
-            let found = Found { token, phase, is_leaving, secret: None };
+            let found = Found { token, phase, is_leaving, has_machine: true, secret: None };
             assert_eq!(Begin::with(Some(&found), 7), expected, "{found:?}");
         }
         assert_eq!(Begin::with(None, 7), Begin::Create);

@@ -44,6 +44,7 @@ metadata:
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [create, get, list, watch, patch, delete]}
   - {apiGroups: [""], resources: [pods/log], verbs: [get]}
+  - {apiGroups: [""], resources: [events], verbs: [list]}
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
   {{- if $pods.runVolumes.enabled }}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [create, get, list, delete]}

@@ -105,7 +105,7 @@ impl Engine {
         };
         let state: Value = serde_json::from_str(&state).map_err(|error| Trouble::Passing(format!("its state is no JSON: {error}")))?;
         let phase = format::phase(job, &state, attempt.folder.path().join(LACKED_MEMORY).exists());
-        Ok(Some(Found { token: job.token, phase, is_leaving: false, secret: None }))
+        Ok(Some(Found { token: job.token, phase, is_leaving: false, has_machine: true, secret: None }))
     }
 
     /// The options of the worker, and then those of the profiles.

@@ -5,6 +5,7 @@
 
 mod api;
 mod claims;
+mod events;
 mod manifest;
 mod stamped;
 mod status;
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+pub(super) use events::Events;
 pub use template::PodTemplate;
 pub(super) use template::read_yaml;
 pub use transfer::Transfer;
@@ -51,6 +53,7 @@ use transfer::Transferred;
 const LOG: &str = "quorus_client::executors::container::pods";
 
 const PODS: &str = "pods";
+const EVENTS: &str = "events";
 const VOLUMES: &str = "persistentvolumeclaims";
 /// What a worker does in the namespace of its pods.
 const RIGHTS: [(&str, &str); 7] =
@@ -97,6 +100,7 @@ pub(super) struct Pods {
     common: Common,
     orphan_timeout: Duration,
     may_watch: bool,
+    may_list_events: bool,
     /// Name and token of the pods that attempts of this worker have.
     claimed: Mutex<BTreeSet<(String, u64)>>,
     known: Mutex<Known>,
@@ -140,6 +144,10 @@ impl Pods {
         if !may_watch {
             info!(target: LOG, "the worker may not watch pods, so it lists them every second; the verb `watch` in its Role saves that");
         }
+        let may_list_events = may("list", EVENTS).await?;
+        if !may_list_events {
+            info!(target: LOG, "the worker may not list events, so it can't always say why a pod does not start; add that to its Role");
+        }
         let common = Common {
             template: own.template,
             files_image: own.files_image,
@@ -147,7 +155,15 @@ impl Pods {
             volumes: extras.volumes.clone(),
             has_sidecars: api.minor_version().await.is_some_and(|minor| minor >= SIDECARS_SINCE),
         };
-        let pods = Self { api, common, orphan_timeout: own.orphan_timeout, may_watch, claimed: Mutex::default(), known: Mutex::default() };
+        let pods = Self {
+            api,
+            common,
+            orphan_timeout: own.orphan_timeout,
+            may_watch,
+            may_list_events,
+            claimed: Mutex::default(),
+            known: Mutex::default(),
+        };
         pods.check_sample(settings, &[], "`--template`").await?;
         for (name, profile) in extras.profiles.for_pods() {
             pods.check_sample(settings, std::slice::from_ref(profile), &format!("the profile `{name}`")).await?;
@@ -211,6 +227,13 @@ impl Pods {
             Some(found) if found.token == job.token && !matches!(found.phase, Phase::Ended(_)) => Ok(Some(found)),
             _ => self.find(job).await,
         }
+    }
+
+    /// The list of a pod's events. Null if the worker may not read them, or if the pod has no machine: then its status has the cause.
+    pub(super) async fn events(&self, found: &Found) -> Result<Value, String> {
+        let Some((uid, _)) = found.secret.as_ref().filter(|_| self.may_list_events && found.has_machine) else { return Ok(Value::Null) };
+        let list = self.api.get(&format!("{EVENTS}?fieldSelector=involvedObject.uid%3D{uid}")).await;
+        list.map(Option::unwrap_or_default).map_err(|refusal| refusal.message)
     }
 
     fn found(&self, job: &Job, pod: &Value) -> Found {

@@ -41,6 +41,7 @@ pub(super) fn found(job: &Job, pod: &Value, is_lost: bool) -> Found {
         token: token(pod),
         phase: if is_lost { Phase::Ended(End::Failed(lost_machine(pod), None)) } else { phase(job, pod) },
         is_leaving: metadata["deletionTimestamp"].is_string(),
+        has_machine: condition(pod, "PodScheduled", "True").is_some(),
         secret: secret.map(|(uid, name)| (uid.to_owned(), name.to_owned())),
     }
 }
@@ -103,6 +104,7 @@ fn phase(job: &Job, pod: &Value) -> Phase {
                 failed(if name == STEP { not_started(job, message) } else { TaskError::failed("ContainerNotStarted", message) })
             }
             _ if has_failed => failed(TaskError::failed("ContainerNotStarted", "an init container of the worker's template has failed")),
+            _ if message.is_empty() => Phase::Waiting(held_up(pod).unwrap_or_default()),
             _ => Phase::Waiting(message.to_owned()),
         };
     }
@@ -111,6 +113,14 @@ fn phase(job: &Job, pod: &Value) -> Phase {
         None if has_failed => Phase::Ended(End::Failed(TaskError::failed("ContainerLost", "the pod has failed without a reason"), None)),
         None => Phase::Waiting(condition(pod, "PodScheduled", "False").unwrap_or_default().to_owned()),
     }
+}
+
+/// Why a sidecar or another init container can't start. The containers after it wait without a message.
+fn held_up(pod: &Value) -> Option<String> {
+    items(&pod["status"]["initContainerStatuses"]).iter().find_map(|status| {
+        let message = status["state"]["waiting"]["message"].as_str().filter(|message| !message.is_empty())?;
+        Some(format!("the container `{}` can't start: {message}", text(&status["name"])))
+    })
 }
 
 /// Why Kubernetes or a person ends the pod.
@@ -215,6 +225,14 @@ mod tests {
         }
         let full = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no room"}]});
         assert_eq!(of(json!({}), full), "Waiting(\"no room\")");
+    }
+
+    #[test]
+    fn a_step_that_waits_for_a_sidecar_has_its_reason() {
+        let mut status = containers(&[json!({"waiting": {"reason": "PodInitializing"}})]);
+        assert_eq!(of(json!({}), status.clone()), "Waiting(\"\")");
+        status["initContainerStatuses"] = json!([{"name": "db", "state": {"waiting": {"reason": "ErrImagePull", "message": "401"}}}]);
+        assert_eq!(of(json!({}), status), "Waiting(\"the container `db` can't start: 401\")");
     }
 
     #[test]
