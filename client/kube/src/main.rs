@@ -4,6 +4,7 @@
 //! credentials. When it is ready, it prints the namespace of the context. It ends with its input, and so with its worker.
 
 mod certificates;
+mod kubeconfig;
 
 use std::{
     error::Error,
@@ -22,10 +23,7 @@ use axum::{
 };
 use clap::Parser;
 use k8s_openapi::jiff::Timestamp;
-use kube::{
-    Client, Config,
-    config::{ExecInteractiveMode, KubeConfigOptions, Kubeconfig},
-};
+use kube::{Client, config::ExecInteractiveMode};
 use tokio::{
     net::UnixListener,
     signal::unix::{SignalKind, signal},
@@ -61,21 +59,25 @@ struct Connection {
 }
 
 #[expect(clippy::print_stdout, reason = "the worker reads it")]
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    let Err(error) = serve(Args::parse()).await else { return ExitCode::SUCCESS };
+#[expect(unsafe_code, reason = "it changes the environment")]
+fn main() -> ExitCode {
+    let args = Args::parse();
+    // SAFETY: no thread was started yet.
+    unsafe { kubeconfig::clean_no_proxy() };
+    let Err(error) = serve(args) else { return ExitCode::SUCCESS };
     println!("{}", serde_json::json!({"error": with_causes(&*error)}));
     ExitCode::FAILURE
 }
 
 #[expect(clippy::print_stdout, reason = "the worker reads it")]
+#[tokio::main(flavor = "current_thread")]
 async fn serve(args: Args) -> Result<(), Failure> {
     // An error means that a library for cryptography is chosen already.
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     // A supervisor may signal all processes of a worker at once, and the worker still has to delete its pods.
     let _ignored = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?];
     // The worker must stay with its pods if somebody switches the current context.
-    let context = args.context.or_else(|| Kubeconfig::read().ok()?.current_context).filter(|context| !context.is_empty());
+    let context = args.context.or_else(|| kubeconfig::read().ok()?.current_context).filter(|context| !context.is_empty());
     let client = connect(context.clone()).await?;
     // An earlier process may have left it.
     drop(std::fs::remove_file(&args.socket));
@@ -92,10 +94,7 @@ async fn serve(args: Args) -> Result<(), Failure> {
 }
 
 async fn connect(context: Option<String>) -> Result<Client, Failure> {
-    let mut config = match context {
-        Some(_) => Config::from_kubeconfig(&KubeConfigOptions { context, ..KubeConfigOptions::default() }).await?,
-        None => Config::infer().await?,
-    };
+    let mut config = kubeconfig::settings(context).await?;
     // The worker limits and repeats its requests, and a log may be silent for hours.
     (config.read_timeout, config.default_retry) = (None, false);
     if let Some(plugin) = &mut config.auth_info.exec {
