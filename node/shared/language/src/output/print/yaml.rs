@@ -107,21 +107,27 @@ fn one_line(items: &[Value]) -> Option<String> {
     (line.chars().count() <= LINE_MAX).then_some(line)
 }
 
-/// True for a text with several lines of ordinary characters, which is printed as a block.
+/// True for a text with several lines, which is printed as a block. A block has no escapes, so it can't have the characters that
+/// YAML forbids, that some parsers take for line breaks, or that hide or reorder text on a screen.
 fn is_block(string: &str) -> bool {
-    string.trim_end_matches('\n').contains('\n')
-        && !string.ends_with("\n\n")
-        && string.split('\n').all(|line| line.trim_end() == line)
-        && !string.starts_with(char::is_whitespace)
-        && string.chars().all(|c| c == '\n' || printable(c))
+    let needs_escape = |c: char| match c {
+        '\n' | '\t' => false,
+        '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{61c}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' => true,
+        '\u{feff}' | '\u{fffe}' | '\u{ffff}' | '\u{e0000}'..='\u{e007f}' => true,
+        _ => c.is_control(),
+    };
+    string.trim_end().contains('\n') && !string.contains(needs_escape)
 }
 
 fn block(text: &mut String, string: &str, indent: usize) {
-    let (body, header) = match string.strip_suffix('\n') {
-        Some(body) => (body, "|"),
-        None => (string, "|-"),
+    let (body, ending) = match string.strip_suffix('\n') {
+        Some(body) if body.ends_with('\n') => (body, "+"),
+        Some(body) => (body, ""),
+        None => (string, "-"),
     };
-    let _ = writeln!(text, " {header}");
+    // A parser takes the indentation from the first line, unless the header has it.
+    let width = if string.trim_start_matches('\n').starts_with([' ', '\t']) { "2" } else { "" };
+    let _ = writeln!(text, " |{width}{ending}");
     for line in body.split('\n') {
         pad(text, if line.is_empty() { 0 } else { indent });
         let _ = writeln!(text, "{line}");
