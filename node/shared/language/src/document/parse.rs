@@ -48,12 +48,16 @@ pub(crate) struct Document {
 /// Parses all documents of a text, without empty ones. A syntax error ends the last document, whose
 /// root is then [`Value::Broken`].
 pub(crate) fn parse(text: &str) -> Vec<Document> {
-    let mut documents = Vec::new();
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("the text has {} bytes; a definition has at most {TEXT_BYTES_MAX}", text.len());
-        documents.push(broken(Finding::error("too-large", "", Span::default(), message).hint("split it into several workflows")));
-        return documents;
+        return vec![broken(Finding::error("too-large", "", Span::default(), message).hint("split it into several workflows"))];
     }
+    parse_any_size(text)
+}
+
+/// The same for a text whose size the caller has limited. The limits of values and keys grow with that size.
+pub(crate) fn parse_any_size(text: &str) -> Vec<Document> {
+    let mut documents = Vec::new();
     let options = granit_parser::options! {
         emit_comments: false,
         emit_unresolved_aliases: true,
@@ -64,6 +68,7 @@ pub(crate) fn parse(text: &str) -> Vec<Document> {
         text,
         events: Parser::new_from_str_with_options(text, options),
         anchors: BTreeMap::new(),
+        shares: text.len().div_ceil(TEXT_BYTES_MAX).max(1),
         nodes: 0,
         repeated_bytes: 0,
         path_bytes: 0,
@@ -85,6 +90,19 @@ pub(crate) fn parse(text: &str) -> Vec<Document> {
     documents
 }
 
+/// The comments of a text, up to its first syntax error.
+pub(crate) fn comments(text: &str) -> Vec<Span> {
+    let options = granit_parser::options! {
+        emit_comments: true,
+        max_buffered_comment_events: text.len(),
+        emit_unresolved_aliases: true,
+        flow_nesting_limit: DEPTH_MAX,
+        block_nesting_limit: DEPTH_MAX,
+    };
+    let events = Parser::new_from_str_with_options(text, options).map_while(Result::ok);
+    events.filter(|(event, _)| matches!(event, Event::Comment(..))).map(|(_, span)| byte_span(&span)).collect()
+}
+
 fn broken(finding: Finding) -> Document {
     Document { root: Node { span: Span::default(), value: Value::Broken }, findings: vec![finding] }
 }
@@ -104,6 +122,8 @@ struct Composer<'a> {
     text: &'a str,
     events: ParserOf<'a>,
     anchors: BTreeMap<usize, Anchored>,
+    /// The size of the text in units of [`TEXT_BYTES_MAX`]. Each unit adds a part of the limits of values and keys, enough for usual texts.
+    shares: usize,
     nodes: usize,
     /// How much text aliases have repeated so far.
     repeated_bytes: usize,
@@ -130,7 +150,7 @@ impl<'a> Composer<'a> {
                     let (event, span) = self.next()?;
                     let (root, _) = self.node(event, span, 1)?;
                     self.path_bytes += root.path_bytes(0);
-                    let max = scale::limit(PATH_BYTES_MAX);
+                    let max = scale::limit(PATH_BYTES_MAX).max(self.shares * (PATH_BYTES_MAX / 4));
                     if self.path_bytes > max {
                         let message = format!("the keys have more than {max} bytes, counted for each value below them");
                         return Err(Box::new(Finding::error("too-large", "", span, message).hint(format!("use shorter keys, {OR_RAISE}"))));
@@ -297,8 +317,9 @@ impl<'a> Composer<'a> {
 
     fn spend(&mut self, nodes: usize, depth: usize, span: Span) -> Result<(), Stop> {
         self.nodes = self.nodes.saturating_add(nodes);
-        if self.nodes > NODES_MAX {
-            let message = format!("the text expands to more than {NODES_MAX} values");
+        let max = NODES_MAX.max(self.shares * (NODES_MAX / 2));
+        if self.nodes > max {
+            let message = format!("the text expands to more than {max} values");
             return Err(Box::new(Finding::error("too-large", "", span, message).hint("use fewer aliases")));
         }
         if depth > DEPTH_MAX {
