@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorus_import::argo::{Imported, Outcome, import};
-use quorus_language::{Diagnostic, render, value_to_yaml};
+use quorus_import::argo::{Imported, Outcome, files, import};
+use quorus_language::{Diagnostic, render};
 use quorus_proto::v1::Problem;
 use quorus_sdk::exit_code;
 use serde_json::{Value, json};
@@ -45,9 +45,10 @@ pub(crate) fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
         args.paths.iter().map(|path| source::read(path)).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
     let imported = import(&sources.iter().map(|source| (source.name.as_str(), source.text.as_str())).collect::<Vec<_>>());
     let files = files(&imported);
-    let count = |is: fn(&Outcome) -> bool| imported.iter().filter(|one| is(&one.outcome)).count();
-    let (converted, refused) =
-        (count(|outcome| matches!(outcome, Outcome::Converted(_))), count(|outcome| matches!(outcome, Outcome::Refused(_))));
+    let count = |is: fn(&Imported) -> bool| imported.iter().filter(|one| is(one)).count();
+    let refused = count(|one| !one.obstacles.is_empty());
+    let converted = count(|one| one.obstacles.is_empty() && matches!(one.outcome, Outcome::Converted(_)));
+    let in_part = count(|one| !one.obstacles.is_empty() && matches!(one.outcome, Outcome::Converted(_)));
     if converted + refused == 0 {
         return Err(Failure::error(
             "there is no Workflow, WorkflowTemplate, ClusterWorkflowTemplate or CronWorkflow of Argo in these files",
@@ -67,42 +68,15 @@ pub(crate) fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
             term::print(&files.iter().map(shown).collect::<String>())?;
         }
         let profiles = files.keys().filter(|path| path.starts_with("profiles")).count();
-        term::remark(
-            globals,
-            &format!("{} converted, {refused} refused; {}", plural(converted, "definition"), plural(profiles, "profile")),
-        );
+        let partly = if in_part == 0 { String::new() } else { format!(" ({in_part} only in part)") };
+        let (converted, profiles) = (plural(converted, "definition"), plural(profiles, "profile"));
+        term::remark(globals, &format!("{converted} converted, {refused} refused{partly}; {profiles}"));
     } else {
-        term::print_as(
-            globals,
-            || json!({"converted": converted, "refused": refused, "documents": imported.iter().map(value).collect::<Vec<_>>()}),
-            String::new,
-        )?;
+        let documents: Vec<Value> = imported.iter().map(value).collect();
+        let all = json!({"converted": converted, "refused": refused, "refused_in_part": in_part, "documents": documents});
+        term::print_as(globals, || all, String::new)?;
     }
     if refused == 0 { Ok(()) } else { Err(Failure::silent(exit_code::ERROR)) }
-}
-
-/// The content of each file, by its path. A definition begins with its notes.
-fn files(imported: &[Imported]) -> BTreeMap<PathBuf, String> {
-    let mut files = BTreeMap::new();
-    for one in imported {
-        let Outcome::Converted(converted) = &one.outcome else { continue };
-        let metadata = converted.definitions.last().map_or(&Value::Null, |definition| &definition["metadata"]);
-        let workflow = converted.definitions.iter().find(|definition| definition["kind"] == quorus_language::KIND);
-        let name = workflow.map_or(metadata, |workflow| &workflow["metadata"])["name"].as_str().and_then(|name| name.split('.').next());
-        let path = Path::new("definitions")
-            .join(metadata["namespace"].as_str().unwrap_or_default())
-            .join(format!("{}.yaml", name.unwrap_or_default()));
-        let notes: String =
-            converted.notes.iter().map(|note| format!("# Line {}: {}\n", note.line, note.message.replace(['\n', '\r'], " "))).collect();
-        if name.is_some() {
-            let origin = format!("# Converted from the {} in {}.\n", one.kind, one.source.replace(['\n', '\r'], " "));
-            files.insert(path, format!("{origin}{notes}{}", converted.yaml()));
-        }
-        files.extend(
-            converted.profiles.iter().map(|(name, profile)| (Path::new("profiles").join(format!("{name}.yaml")), value_to_yaml(profile))),
-        );
-    }
-    files
 }
 
 /// Writes the files. Without `overwrite`, it writes none if one of them exists with another content.
@@ -131,14 +105,12 @@ fn report(imported: &[Imported], sources: &[Source], globals: &Globals) {
             Outcome::Other => {
                 term::remark(globals, &format!("{}: note: {} `{}` is no workflow, and is not converted", one.source, one.kind, one.name))
             }
-            Outcome::Refused(why) => {
-                let text = sources.iter().find(|source| source.name == why.source).map_or("", |source| &source.text);
-                let about = if one.kind.is_empty() { String::new() } else { format!("{} `{}`: ", one.kind, one.name) };
-                term::note(&format!(
-                    "{}\n\n",
-                    Diagnostic { message: format!("{about}{}", why.message), ..Diagnostic::clone(why) }.render(text, true)
-                ));
-            }
+            Outcome::Refused(_) => {}
+        }
+        let about = if one.kind.is_empty() { String::new() } else { format!("{} `{}`: ", one.kind, one.name) };
+        for why in &one.obstacles {
+            let text = sources.iter().find(|source| source.name == why.source).map_or("", |source| &source.text);
+            term::note(&format!("{}\n\n", Diagnostic { message: format!("{about}{}", why.message), ..why.clone() }.render(text, true)));
         }
     }
 }
@@ -150,13 +122,12 @@ fn value(one: &Imported) -> Value {
         value
     };
     let mut value = json!({"file": one.source, "kind": one.kind, "name": one.name});
-    match &one.outcome {
-        Outcome::Converted(converted) => {
-            (value["definitions"], value["profiles"]) = (json!(converted.definitions), json!(converted.profiles));
-            value["notes"] = converted.notes.iter().map(problem).collect();
-        }
-        Outcome::Refused(why) => value["refusal"] = problem(why),
-        Outcome::Other => {}
+    if let Outcome::Converted(converted) = &one.outcome {
+        (value["definitions"], value["profiles"]) = (json!(converted.definitions), json!(converted.profiles));
+        value["notes"] = converted.notes.iter().map(problem).collect();
+    }
+    if let Some(first) = one.obstacles.first() {
+        (value["refusal"], value["obstacles"]) = (problem(first), one.obstacles.iter().map(problem).collect());
     }
     value
 }

@@ -3,6 +3,7 @@
 //! Argo pastes values into a command, so they can be code. A script for `sh` becomes a text, whose values stay text, unless it seems to
 //! rely on that. Each other command keeps Argo's way. A note says which it is.
 
+use quorus_language::TEXT_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -10,18 +11,23 @@ use super::{
     document::At,
     scope::Scope,
     template::Converter,
-    text::{Piece, Text},
+    text::{Piece, Text, shell_word},
 };
 
 /// The characters with which a value would be more than words for a shell.
 const SYNTAX: &str = "\"'`$;|&<>()\\\n#~";
 
+/// The words after which a shell reads a command.
+const BEFORE_COMMAND: &str = "then do else elif if while until ! { time exec eval command env sudo nohup nice xargs timeout";
+
 /// A script with one of these words may depend on being a file.
 const NEEDS_FILE: &str = "$0 ${0 BASH_SOURCE __file__ __FILE__ __filename __dirname require.main multiprocessing inspect";
 
 /// What a shell has to do around the command, because Argo does it in other containers of the pod.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Around {
+    /// The variables whose values are known only in the pod.
+    pub(super) exports: Vec<(String, Text)>,
     pub(super) before: Vec<String>,
     pub(super) after: Vec<String>,
     /// True if the standard output is a result. The log of a pod has both streams.
@@ -30,7 +36,7 @@ pub(super) struct Around {
 
 impl Around {
     fn is_empty(&self) -> bool {
-        self.before.is_empty() && self.after.is_empty() && !self.keeps_output
+        self.exports.is_empty() && self.before.is_empty() && self.after.is_empty() && !self.keeps_output
     }
 
     /// A script that does all this around `command`, or before `last` if nothing has to follow.
@@ -38,16 +44,27 @@ impl Around {
     /// The command never stands before a `||`, because that would turn off its own `set -e`.
     fn script(&self, command: Text, last: Text) -> Text {
         let lines = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-        let mut script = Text::literal(format!("set -e\n{}", lines(&self.before)));
+        let mut script = Text::default();
+        for (name, value) in &self.exports {
+            [Text::literal(format!("export {}=", shell_word(name))), value.shell_word(), Text::literal("\n")]
+                .into_iter()
+                .for_each(|part| script.append(part));
+        }
+        if !self.before.is_empty() {
+            script.append(Text::literal(format!("set -e\n{}set +e\n", lines(&self.before))));
+        }
         if !self.keeps_output && self.after.is_empty() {
             script.append(last);
             return script;
         }
         let (print, keep) =
             if self.keeps_output { ("trap 'cat \"$QUORUS_RESULTS/result\"' EXIT\n", " >\"$QUORUS_RESULTS/result\"") } else { ("", "") };
+        // As in Argo, a command that fails keeps the outputs that it has made. Those that are missing must not hide its own message.
+        const AT_END: &str = "code=$?\nif [ $code = 0 ]; then set -e; else exec 2>/dev/null; fi\n";
+        let after = if self.after.is_empty() { String::new() } else { format!("{AT_END}{}exit $code\n", lines(&self.after)) };
         script.append(Text::literal(print));
         script.append(command);
-        script.append(Text::literal(format!("{keep}\n{}", lines(&self.after))));
+        script.append(Text::literal(format!("{keep}\n{after}")));
         script
     }
 
@@ -60,7 +77,7 @@ impl Around {
             text.append(Text::literal(format!("{}{after}", if has_break { "" } else { "\n" })));
             text
         };
-        if self.is_empty() { own.clone() } else { self.script(between("(set +e\n", ")"), between("set +e\n", "")) }
+        if self.is_empty() { own.clone() } else { self.script(between("(\n", ")"), between("", "")) }
     }
 }
 
@@ -77,9 +94,14 @@ impl Converter<'_, '_> {
         let (mut command, arguments) = (list("command")?, list("args")?);
         let written = |list: &[Text]| list.iter().map(Text::written).collect::<Value>();
         if command.is_empty() {
-            if !around.is_empty() || container.get("source").is_some() {
-                return Err(
-                    container.refusal("files, results and scripts need to know the entry point of the image", "write it in `command`")
+            if !around.is_empty() || container.get("source").is_some() || arguments.iter().any(Text::needs_shell) {
+                let message = "files, results, scripts and the values of a pod need to know the entry point of the image";
+                return Err(container.refusal(message, "write it in `command`"));
+            }
+            if has_pasted_code(&arguments) {
+                self.note(
+                    container,
+                    "values are pasted into this script as in Argo, so they are run as code; read them from `env` instead",
                 );
             }
             with.extend((!arguments.is_empty()).then(|| ("args".to_owned(), written(&arguments))));
@@ -88,36 +110,38 @@ impl Converter<'_, '_> {
         command.extend(arguments);
         let program = command[0].fixed().unwrap_or_default();
         let program = program.rsplit('/').next().unwrap_or_default();
-        let mut around = Around { before: around.before.clone(), after: around.after.clone(), ..*around };
+        let mut around = around.clone();
         if let Some(source) = container.get("source") {
             let (written, source) = (source.text(), scope.text(&source)?);
             let options: Vec<String> = command[1..].iter().map(|option| option.fixed().unwrap_or_default()).collect();
             // Argo adds the path of the script to the command, so `sh -c` executes that file.
             let executes = program.ends_with("sh") && options == ["-c"] && !written.starts_with("#!");
-            let are_flags = options.iter().all(|option| option.starts_with('-') && !option.ends_with(['c', 'm', '-']));
+            let is_flag = |option: &String| option.starts_with('-') && !option.ends_with(['c', 'm', '-']) && !takes_script(option);
+            let are_flags = options.iter().all(is_flag);
             let needs_file = NEEDS_FILE.split(' ').any(|word| written.contains(word));
             match inline_option(program).filter(|_| (executes || are_flags) && !needs_file) {
                 Some(_) if executes => command.push(source),
                 Some(option) => command.extend([Text::literal(option), source]),
                 None => {
-                    with.insert("env".to_owned(), json!({"SCRIPT_SOURCE": source.written()}));
+                    if source.needs_shell() {
+                        around.exports.push(("SCRIPT_SOURCE".to_owned(), source));
+                    } else {
+                        with.insert("env".to_owned(), json!({"SCRIPT_SOURCE": source.written()}));
+                    }
                     around.before.push("printf %s \"$SCRIPT_SOURCE\" >/tmp/script".to_owned());
                     around.before.push("chmod +x /tmp/script".to_owned());
                     command.push(Text::literal("/tmp/script"));
                 }
             }
         }
-        let is_code = |position: usize| {
-            position > 0 && command[position - 1].fixed().is_some_and(|option| option.starts_with('-') && option.ends_with(['c', 'e']))
-        };
-        let has_values = |text: &Text| text.fixed().is_none();
         let pastes = container.get("source").is_some_and(|source| source.text().contains("{{"))
-            && (with.contains_key("env") || command.iter().any(has_values))
-            || (0..command.len()).any(|position| is_code(position) && has_values(&command[position]));
+            && (with.contains_key("env") || command.iter().chain(around.exports.iter().map(|(_, value)| value)).any(Text::is_computed))
+            || has_pasted_code(&command);
         if let [_, option, script] = command.as_slice()
             && program == "sh"
             && option.fixed().as_deref() == Some("-c")
-            && !self.relies_on_pasting(script)
+            && !script.needs_shell()
+            && !self.relies_on_pasting(script, container)
         {
             if pastes {
                 self.note(container, "the values in this script stay text: quotes, `$` and `;` in a value have no effect, unlike in Argo");
@@ -130,6 +154,17 @@ impl Converter<'_, '_> {
                 container,
                 format!("values are pasted into this script as in Argo, so `{program}` runs them as code; read them from `env` instead"),
             );
+        }
+        if !around.exports.is_empty() || command.iter().any(Text::needs_shell) {
+            self.note(container, "the image needs `sh`, which puts the name of the pod or the number of the retry into the command");
+            let (mut line, mut last) = (Text::default(), Text::literal("exec "));
+            for (position, part) in command.iter().enumerate() {
+                line.append(Text::literal(if position == 0 { "" } else { " " }));
+                line.append(part.shell_word());
+            }
+            last.append(line.clone());
+            with.insert("command".to_owned(), around.script(line, last).written());
+            return Ok(());
         }
         if !around.is_empty() {
             self.note(container, "the image needs `sh`, which handles the files and results of this step");
@@ -145,22 +180,57 @@ impl Converter<'_, '_> {
         Ok(())
     }
 
-    /// True if a value stands where a command begins, or if the definition has an argument that a shell would read as syntax.
-    fn relies_on_pasting(&self, script: &Text) -> bool {
-        let mut before = "\n";
+    /// True if a value stands where a command begins, or if a definition has an argument that a shell would read as syntax.
+    fn relies_on_pasting(&self, script: &Text, container: &At<'_>) -> bool {
+        let has_case = script.0.iter().any(|piece| matches!(piece, Piece::Literal(text) if text.contains("esac")));
+        let mut line = String::new();
         for piece in &script.0 {
             match piece {
-                Piece::Literal(text) => before = text,
-                Piece::Computed(_) if before.trim_end_matches([' ', '\t']).ends_with(['\n', ';', '|', '&', '(', '`']) => return true,
-                Piece::Computed(_) => before = "value",
+                Piece::Literal(text) => line.push_str(text),
+                Piece::Computed(_) if begins_command(&line, has_case) => return true,
+                Piece::Computed(_) | Piece::OfPod(_) => {
+                    line.drain(..line.rfind('\n').unwrap_or(0));
+                    line.push_str("value");
+                }
             }
         }
-        script.fixed().is_none() && has_syntax(self.document.root().value)
+        script.fixed().is_none() && [self.document, container.document].iter().any(|document| self.definitions.gets_syntax(document))
     }
 }
 
+/// True if a command begins after this part of a script.
+fn begins_command(before: &str, has_case: bool) -> bool {
+    let line = before.rsplit(['\n', ';', '|', '&', '(', '`']).next().unwrap_or_default();
+    let line = line.rsplit(')').next().filter(|_| has_case).unwrap_or(line);
+    let is_whole = line.is_empty() || line.ends_with([' ', '\t']);
+    let is_prefix = |word: &str| BEFORE_COMMAND.split(' ').any(|known| known == word);
+    let is_assignment = |word: &str| word.split_once('=').is_some_and(|(name, _)| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
+    // Such as the options and the time in `timeout -k 1 5m`.
+    let is_option = |position: usize, word: &str| position > 0 && word.starts_with(|c: char| c == '-' || c.is_ascii_digit());
+    is_whole
+        && line.split_whitespace().enumerate().all(|(position, word)| is_prefix(word) || is_assignment(word) || is_option(position, word))
+}
+
+/// True for options such as `-c` and `-ecx`, after which a shell takes its script as an argument.
+fn takes_script(option: &str) -> bool {
+    option.strip_prefix('-').is_some_and(|letters| letters.contains('c') && letters.chars().all(|c| "abcefhiklmnpuvxEB".contains(c)))
+}
+
+/// True if an argument with a value is the script of an interpreter.
+fn has_pasted_code(command: &[Text]) -> bool {
+    let mut is_code = false;
+    for part in command {
+        match part.fixed() {
+            None if is_code && part.is_computed() => return true,
+            Some(option) if option.starts_with('-') => is_code |= takes_script(&option) || option == "-e",
+            _ => is_code = false,
+        }
+    }
+    false
+}
+
 /// True if some parameter in a definition has a value with syntax of the shell.
-fn has_syntax(value: &Value) -> bool {
+pub(super) fn has_syntax(value: &Value) -> bool {
     let is_syntax = |value: &Value| value.as_str().is_some_and(|text| !text.starts_with("{{") && text.contains(|c| SYNTAX.contains(c)));
     match value {
         Value::Object(members) => {
@@ -186,6 +256,9 @@ fn inline_option(program: &str) -> Option<&'static str> {
 /// A part of a command or the value of a variable, after Kubernetes has replaced each `$(NAME)` of the container's `env` and each `$$`.
 pub(super) fn expanded(at: &At<'_>, container: &At<'_>, scope: &Scope<'_>) -> Result<Text, Refusal> {
     let source = at.text();
+    if !source.contains("$(") {
+        return scope.text_of(&source.replace("$$", "$"), at);
+    }
     let mut parts = Vec::new();
     for part in source.split("$$") {
         let mut part = part.to_owned();
@@ -194,6 +267,9 @@ pub(super) fn expanded(at: &At<'_>, container: &At<'_>, scope: &Scope<'_>) -> Re
             if part.contains(&reference) && !at.path.starts_with(&variable.path) {
                 let hint = "read the variable in a script of the shell, as `$NAME`";
                 let value = variable.get("value").ok_or_else(|| at.refusal(format!("`{reference}` has a value only in the pod"), hint))?;
+                if part.matches(&reference).count() * value.text().len() + part.len() > TEXT_BYTES_MAX {
+                    return Err(at.refusal(format!("with its variables, this text has more than {TEXT_BYTES_MAX} bytes"), hint));
+                }
                 part = part.replace(&reference, &value.text());
             }
         }

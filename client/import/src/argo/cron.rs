@@ -1,33 +1,83 @@
 //! Converts the times of a `CronWorkflow` to schedules.
 
 use quorus_language::API_VERSION;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::{
     Refusal,
-    scope::{SCHEDULED_TIME, global_parameter},
-    template::Converter,
+    inputs::Interface,
+    scope::{SCHEDULED_TIME, Scope, Unit, global_parameter},
+    settings::Settings,
+    template::{Converter, member_of},
+    text::{Piece, Text, embedded},
+    workflow,
 };
 
+/// The time of a firing, in the expressions of a schedule.
+const FIRING: &str = "schedule.local_time";
 /// The shortest time for which a schedule catches up.
 const CATCH_UP_SECONDS_MIN: u64 = 10;
+/// Each pattern is compared with each other one.
+const PATTERNS_MAX: usize = 100;
 
-impl Converter<'_, '_> {
-    /// Adds a schedule for each pattern. `is_timed` is true if the workflow reads the time of its firing.
-    pub(super) fn schedules(&mut self, is_timed: bool) -> Result<(), Refusal> {
+impl<'d> Converter<'_, 'd> {
+    /// The workflow and the input for a `CronWorkflow` that only starts a WorkflowTemplate with its own arguments. It needs no workflow of
+    /// its own, which would not share the lock of that template.
+    pub(super) fn start_of_template(&mut self, settings: &Settings<'d>) -> Option<(String, Map<String, Value>)> {
+        let [own, template] = settings.0.as_slice() else { return None };
+        let interface = self.definitions.interfaces.borrow().get(&template.document.position)?.clone();
+        let changes_nothing = |(key, value): (&String, &Value)| match key.as_str() {
+            "workflowTemplateRef" => true,
+            "arguments" => value.as_object().is_some_and(|lists| lists.keys().all(|list| list == "parameters")),
+            _ => template.value[key] == *value || workflow::LEFT_OUT.split(' ').any(|left_out| left_out == key),
+        };
+        let is_near = template.document.namespace_or_default() == self.document.namespace_or_default();
+        if self.document.kind() != "CronWorkflow" || !is_near || !own.value.as_object()?.iter().all(changes_nothing) {
+            return None;
+        }
+        let (mut unit, mut input, mut unread) = (Unit::of_workflow(false), timed_input(&interface), Vec::new());
+        unit.set(SCHEDULED_TIME, Text::computed(FIRING));
+        for parameter in own.list("arguments.parameters") {
+            let value = own.document.obstacles.collect(|| self.default_of(&parameter, &Scope::new(&unit))).ok()??;
+            let member = member_of(&format!("parameters.{}", parameter.name()));
+            if value.0.iter().any(|piece| matches!(piece, Piece::Computed(expression) if expression != FIRING)) {
+                return None;
+            } else if interface.properties.contains_key(&member) {
+                input.insert(member, value.written());
+            } else {
+                unread.push(parameter);
+            }
+        }
+        if interface.required.iter().any(|member| !input.contains_key(member)) || (interface.is_listed && !unread.is_empty()) {
+            return None;
+        }
+        unread.iter().for_each(|at| self.note(at, format!("the argument `{}` is left out: no step reads it", at.name())));
+        Some((self.definitions.name(template.document).to_owned(), input))
+    }
+
+    /// Adds the schedules for the workflow of this definition.
+    pub(super) fn own_schedules(&mut self, interface: &Interface) -> Result<(), Refusal> {
+        self.schedules(json!({}), self.definitions.name(self.document), timed_input(interface))
+    }
+
+    /// Adds a schedule for each pattern.
+    pub(super) fn schedules(&mut self, mut metadata: Value, workflow: &str, input: Map<String, Value>) -> Result<(), Refusal> {
         const LEFT_OUT: &str = "successfulJobsHistoryLimit failedJobsHistoryLimit workflowMetadata";
         let cron = self.document.root().need("spec")?;
-        cron.only(&format!("workflowSpec schedule schedules timezone concurrencyPolicy startingDeadlineSeconds suspend {LEFT_OUT}"))?;
+        cron.allow(&format!("workflowSpec schedule schedules timezone concurrencyPolicy startingDeadlineSeconds suspend {LEFT_OUT}"));
         self.leave_out(&cron, LEFT_OUT);
         if let Some(suspend) = cron.get("suspend").filter(|_| cron.is_true("suspend")) {
             self.note(&suspend, "no schedule is written, because it is suspended; import it without `suspend` to get one");
             return Ok(());
         }
         let patterns = [cron.list("schedule"), cron.list("schedules")].concat();
+        if patterns.len() > PATTERNS_MAX {
+            return Err(cron.refusal(format!("at most {PATTERNS_MAX} patterns are converted"), "join them with lists such as `0,30`"));
+        }
         for (position, at) in patterns.iter().enumerate() {
             if patterns[..position].iter().any(|earlier| !are_apart(&earlier.text(), &at.text())) {
                 let message = "two patterns may name the same minute, in which Argo starts one run, and two schedules would start two";
-                return Err(at.refusal(message, "write patterns with different minutes, hours or days of the week, as numbers"));
+                at.refuse(message, "write patterns with different minutes, hours or days of the week, as numbers");
             }
         }
         let overlap = match cron.get("concurrencyPolicy").map(|policy| (policy.text(), policy)) {
@@ -43,7 +93,7 @@ impl Converter<'_, '_> {
             Some((policy, _)) if policy == "Replace" => "terminate_other",
             Some((_, at)) => return Err(at.refusal("this is no policy", "one of: Allow, Forbid, Replace")),
         };
-        let (workflow, mut metadata) = (self.definitions.name(self.document), json!({}));
+        let name = self.definitions.name(self.document);
         let seconds = cron.get("startingDeadlineSeconds").and_then(|seconds| seconds.value.as_u64()).unwrap_or(0).max(CATCH_UP_SECONDS_MIN);
         for (number, at) in (1..).zip(&patterns) {
             let pattern = at.text().replace('?', "*");
@@ -56,10 +106,10 @@ impl Converter<'_, '_> {
             }
             (spec["overlap"], spec["catch_up_window"], spec["run"]) =
                 (json!(overlap), json!(format!("{seconds}s")), json!({"workflow": workflow}));
-            if is_timed {
-                spec["run"]["input"] = json!({global_parameter(SCHEDULED_TIME): "${schedule.local_time}"});
+            if !input.is_empty() {
+                spec["run"]["input"] = input.clone().into();
             }
-            metadata["name"] = if patterns.len() == 1 { workflow.into() } else { format!("{workflow}-{number}").into() };
+            metadata["name"] = if patterns.len() == 1 { name.into() } else { format!("{name}-{number}").into() };
             if let Some(namespace) = self.document.namespace() {
                 metadata["namespace"] = namespace.into();
             }
@@ -67,6 +117,12 @@ impl Converter<'_, '_> {
         }
         if patterns.is_empty() { Err(cron.refusal("`schedules` is missing", "add it; Argo needs it, too")) } else { Ok(()) }
     }
+}
+
+/// The time of the firing, if the workflow reads it.
+fn timed_input(interface: &Interface) -> Map<String, Value> {
+    let member = Some(global_parameter(SCHEDULED_TIME)).filter(|member| interface.properties.contains_key(member));
+    member.map(|member| (member, embedded(FIRING).into())).into_iter().collect()
 }
 
 /// True if two patterns surely never name the same minute.

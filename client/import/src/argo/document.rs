@@ -1,43 +1,108 @@
 //! The documents of Argo, with the position of each value.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{cell::OnceCell, collections::BTreeMap, sync::Arc};
 
 use quorus_language::{
-    Diagnostic, SourceMap,
+    DEFAULT_NAMESPACE, Diagnostic, SourceMap, Span, TEXT_BYTES_MAX,
     foreign::{self, Finding, Parsed, Source, join},
 };
 use serde_json::Value;
 
-use super::{Refusal, template::Signature, text::kebab};
+use super::{Refusal, definitions::Key, obstacles::Obstacles};
+
+pub(super) const CLUSTER_KIND: &str = "ClusterWorkflowTemplate";
+/// The most places of comments that a note lists.
+const COMMENTS_MAX: usize = 20;
 
 /// One document of a text.
 pub(super) struct Document {
     pub(super) source: Arc<Source>,
-    /// Set if it is no valid YAML.
+    /// Its number among all documents of the import.
+    pub(super) position: usize,
+    /// Set if it is no valid YAML, or too large.
     pub(super) mistake: Option<Refusal>,
+    /// Set if it names no namespace, but calls a definition that does, or is called by one.
+    pub(super) inferred_namespace: OnceCell<String>,
+    pub(super) obstacles: Obstacles,
     value: Value,
     /// The path of `value`. It is not empty for an item of a `List`.
     path: String,
     map: Arc<SourceMap>,
+    comments: Vec<Span>,
+    /// For the name of each template, its position and how often the templates of this document call it.
+    templates: BTreeMap<String, (usize, usize)>,
 }
 
 impl Document {
     /// The documents of a text. A `List`, as `kubectl get` prints it, stands for its items.
-    pub(super) fn all(name: &str, text: &str) -> Vec<Self> {
+    pub(super) fn all(name: &str, text: &str, obstacles: &Obstacles) -> Vec<Self> {
         let source = Arc::new(Source::new(text, name));
-        let read = |Parsed { value, map, mistake }| {
+        let read = |Parsed { mut value, map, mistake }| {
             let (map, mistake) = (Arc::new(map), mistake.map(Box::new));
-            let of = |path, value| Self { source: source.clone(), mistake: mistake.clone(), value, path, map: map.clone() };
-            match value["items"].as_array().filter(|_| value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"))) {
-                Some(items) => items.iter().enumerate().map(|(index, item)| of(format!("items[{index}]"), item.clone())).collect(),
+            let of = |path, value| {
+                let (source, mistake, obstacles, map) = (source.clone(), mistake.clone(), obstacles.clone(), map.clone());
+                let (inferred_namespace, comments, templates) = Default::default();
+                Self { source, position: 0, mistake, inferred_namespace, obstacles, value, path, map, comments, templates }.prepared()
+            };
+            let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
+            match value.get_mut("items").and_then(Value::as_array_mut).filter(|_| is_list).map(std::mem::take) {
+                Some(items) => items.into_iter().enumerate().map(|(index, item)| of(format!("items[{index}]"), item)).collect(),
                 None => vec![of(String::new(), value)],
             }
         };
-        foreign::documents(&source).flat_map(read).collect()
+        let mut documents: Vec<Self> = foreign::documents(&source).flat_map(read).collect();
+        let mut comments = foreign::comments(&source);
+        for position in (0..documents.len()).rev() {
+            let start = position.checked_sub(1).map_or(0, |before| documents[before].end(documents[position].span().start));
+            documents[position].comments = comments.split_off(comments.partition_point(|comment| comment.start < start));
+        }
+        documents
+    }
+
+    fn prepared(mut self) -> Self {
+        let bytes = self.value["spec"].to_string().len();
+        if bytes > TEXT_BYTES_MAX && self.is_workflow() {
+            let message = format!("its `spec` has {bytes} bytes, and a definition has at most {TEXT_BYTES_MAX}");
+            self.mistake = Some(self.root().refusal(message, "split it into several WorkflowTemplates"));
+            self.value["spec"].take();
+        }
+        read_octals(&mut self.value, &self.path, &self.map, &self.source.text);
+        let mut templates = BTreeMap::new();
+        for (position, template) in self.templates().iter().enumerate() {
+            templates.entry(template.name()).or_insert((position, 0));
+        }
+        for name in self.templates().iter().flat_map(steps_of).filter_map(|step| step.get("template")) {
+            templates.entry(name.text()).and_modify(|(_, calls)| *calls += 1);
+        }
+        Self { templates, ..self }
+    }
+
+    fn span(&self) -> Span {
+        self.map.value(&self.path).unwrap_or_default()
+    }
+
+    /// Where its comments end: at the `---` before the next document, or else with its last line.
+    fn end(&self, next: usize) -> usize {
+        let last = self.span().end.saturating_sub(1);
+        let gap = self.source.text.as_bytes().get(last..next).unwrap_or_default();
+        last + gap.windows(4).position(|bytes| bytes == b"\n---").or_else(|| gap.iter().position(|byte| *byte == b'\n')).unwrap_or(0)
+    }
+
+    /// The note that names the lines of its comments. `None` without comments.
+    pub(super) fn lost_comments(&self) -> Option<Diagnostic> {
+        let place = |span: &Span| Finding::error("not-converted", &self.path, *span, "").place(&self.source);
+        let mut ranges: Vec<(u32, u32)> = Vec::new();
+        for line in self.comments.iter().map(|comment| place(comment).line) {
+            match ranges.last_mut() {
+                Some((_, last)) if *last + 1 >= line => *last = line,
+                _ => ranges.push((line, line)),
+            }
+        }
+        let range = |&(first, last): &(u32, u32)| if first == last { first.to_string() } else { format!("{first}-{last}") };
+        let listed = ranges.iter().take(COMMENTS_MAX).map(range).collect::<Vec<_>>().join(", ");
+        let more = if ranges.len() > COMMENTS_MAX { " and later ones" } else { "" };
+        let message = format!("the comments in these lines are left out: {listed}{more}");
+        Some(as_note(Diagnostic { message, ..place(self.comments.first()?) }))
     }
 
     pub(super) fn root(&self) -> At<'_> {
@@ -55,7 +120,7 @@ impl Document {
 
     /// True if other definitions can use its templates.
     pub(super) fn is_library(&self) -> bool {
-        matches!(self.kind(), "WorkflowTemplate" | "ClusterWorkflowTemplate")
+        matches!(self.kind(), "WorkflowTemplate" | CLUSTER_KIND)
     }
 
     pub(super) fn argo_name(&self) -> &str {
@@ -63,7 +128,11 @@ impl Document {
     }
 
     pub(super) fn namespace(&self) -> Option<&str> {
-        self.value["metadata"]["namespace"].as_str()
+        self.value["metadata"]["namespace"].as_str().or_else(|| self.inferred_namespace.get().map(String::as_str))
+    }
+
+    pub(super) fn namespace_or_default(&self) -> &str {
+        self.namespace().unwrap_or(DEFAULT_NAMESPACE)
     }
 
     /// The specification of its workflow.
@@ -75,6 +144,35 @@ impl Document {
     pub(super) fn templates(&self) -> Vec<At<'_>> {
         self.spec().map(|spec| spec.list("templates")).unwrap_or_default()
     }
+
+    /// The template that has this name.
+    pub(super) fn template(&self, name: &At<'_>) -> Result<At<'_>, Refusal> {
+        let found = self.templates.get(&name.text()).and_then(|&(position, _)| self.spec().ok()?.get("templates")?.element(position));
+        let hint = match name.has_tag() {
+            true => "a `use` has a fixed name; write one step with an `if` for each template",
+            false => "correct the name",
+        };
+        found.ok_or_else(|| name.refusal(format!("there is no template `{}`", name.text()), hint))
+    }
+}
+
+/// Kubernetes reads YAML 1.1, in which `0400` without quotes is an octal number.
+fn read_octals(value: &mut Value, path: &str, map: &SourceMap, source: &str) {
+    match value {
+        Value::Object(members) => members.iter_mut().for_each(|(key, member)| read_octals(member, &join(path, key), map, source)),
+        Value::Array(all) => all.iter_mut().enumerate().for_each(|(index, one)| read_octals(one, &format!("{path}[{index}]"), map, source)),
+        Value::String(text) if text.starts_with('0') => {
+            let is_plain = map.value(path).and_then(|span| source.get(span.range())) == Some(text.as_str());
+            if let (true, Ok(number)) = (is_plain, u64::from_str_radix(text, 8)) {
+                *value = number.into();
+            }
+        }
+        _ => {}
+    }
+}
+
+fn as_note(found: Diagnostic) -> Diagnostic {
+    Diagnostic { severity: quorus_language::Severity::Warning, code: "note".to_owned(), ..found }
 }
 
 /// A value in a document.
@@ -98,11 +196,11 @@ impl<'d> At<'d> {
     /// The elements of a list. Any other value is its only element.
     pub(super) fn elements(&self) -> Vec<Self> {
         let Some(elements) = self.value.as_array() else { return vec![self.clone()] };
-        elements
-            .iter()
-            .enumerate()
-            .map(|(index, value)| Self { document: self.document, value, path: format!("{}[{index}]", self.path) })
-            .collect()
+        (0..elements.len()).filter_map(|index| self.element(index)).collect()
+    }
+
+    fn element(&self, index: usize) -> Option<Self> {
+        Some(Self { document: self.document, value: self.value.get(index)?, path: format!("{}[{index}]", self.path) })
     }
 
     /// The elements of the list at a path such as `inputs.parameters`.
@@ -123,18 +221,44 @@ impl<'d> At<'d> {
         self.value[key] == true
     }
 
-    /// The value as it is spelled in the text.
-    pub(super) fn spelled(&self) -> &'d str {
-        self.document.map.value(&self.path).and_then(|span| self.document.source.text.get(span.range())).unwrap_or_default()
+    /// True if this text has `{{`. For a parameter, that is its value.
+    pub(super) fn has_tag(&self) -> bool {
+        [self.value, &self.value["value"], &self.value["default"]].iter().any(|text| text.as_str().is_some_and(|text| text.contains("{{")))
     }
 
-    /// Refuses a mapping that has other fields than these, which are separated by spaces.
+    /// Identifies this template.
+    pub(super) fn key(&self) -> Key {
+        (self.document.position, self.path.clone())
+    }
+
+    /// How often the templates of its document call this one.
+    pub(super) fn calls(&self) -> usize {
+        self.document.templates.get(&self.name()).map_or(0, |(_, calls)| *calls)
+    }
+
+    /// Refuses a mapping that has other fields than these, which are separated by spaces. Each of them is an obstacle.
     pub(super) fn only(&self, known: &str) -> Result<(), Refusal> {
         let members = self.value.as_object().ok_or_else(|| self.refusal("this must be a mapping", "Argo needs that, too"))?;
         let others = members.keys().filter(|key| known.split_whitespace().all(|known| known != *key));
-        // A field with a remedy of its own is the likelier cause.
-        let other = others.filter_map(|key| Some((key, self.get(key)?))).min_by_key(|(key, _)| remedy(key) == remedy(""));
-        other.map_or(Ok(()), |(key, at)| Err(at.refusal(format!("`{key}` can't be converted"), remedy(key))))
+        let mut refusals = others.filter_map(|key| Some(self.get(key)?.refusal(format!("`{key}` can't be converted"), remedy(key))));
+        let first = refusals.next();
+        refusals.for_each(|refusal| self.document.obstacles.add(refusal));
+        first.map_or(Ok(()), Err)
+    }
+
+    /// Like [`Self::only`], but the conversion goes on.
+    pub(super) fn allow(&self, known: &str) {
+        self.pass(self.only(known));
+    }
+
+    /// Adds an obstacle here. The conversion goes on.
+    pub(super) fn refuse(&self, message: impl Into<String>, hint: &str) {
+        self.document.obstacles.add(self.refusal(message, hint));
+    }
+
+    /// The value of a result. A refusal becomes an obstacle, and the conversion goes on with a default.
+    pub(super) fn pass<T: Default>(&self, result: Result<T, Refusal>) -> T {
+        result.map_err(|refusal| self.document.obstacles.add(refusal)).unwrap_or_default()
     }
 
     pub(super) fn refusal(&self, message: impl Into<String>, hint: &str) -> Refusal {
@@ -144,7 +268,7 @@ impl<'d> At<'d> {
     }
 
     pub(super) fn note(&self, message: impl Into<String>) -> Diagnostic {
-        Diagnostic { severity: quorus_language::Severity::Warning, code: "note".to_owned(), ..*self.refusal(message, "") }
+        as_note(*self.refusal(message, ""))
     }
 }
 
@@ -153,130 +277,18 @@ fn remedy(field: &str) -> &'static str {
     match field {
         "resource" => "use the template `quorus/kubectl-apply`, or run kubectl in a container",
         "daemon" | "readinessProbe" => "run the service as a sidecar in the profile of the steps that need it, or as a Deployment",
-        "containerSet" => "make each container a step, and share files by `volume`",
         "memoize" => "Quorus has no cache of steps; let the command look for its earlier result",
-        "http" => "fetch the file in a step before, with the template `quorus/download`",
+        "http" => "send the file in the command, or in an `http` step",
         "git" => "fetch the files in a step before, with the template `quorus/git-checkout`",
         "s3" | "gcs" | "oss" | "azure" | "hdfs" | "artifactory" => {
             "only files between steps are converted; let the command read or write the storage, or use an `http` step with `auth`"
         }
         "plugin" | "executorPlugins" | "data" => "write a worker for it, or a template",
         "hooks" | "expression" => "use `finally`, a step with `run_on`, or a Notifier",
-        "successCondition" => "use `expect` of the `http` step, or a `fail` step after it",
         "stopStrategy" | "when" => "give the first step an `if`, or the schedule a `not_after`",
         "database" => "take the size from a ConfigMap; a `Limit` holds for all workers, in any cluster of Kubernetes",
         _ => "remove it if the result does not depend on it, and add what Quorus has for it by hand",
     }
-}
-
-/// All documents, with what their conversions share.
-pub(super) struct Definitions<'d> {
-    documents: &'d [Document],
-    /// The name of each document in Quorus. No two workflows of a namespace have the same.
-    names: Vec<String>,
-    /// The templates whose standard output some step reads.
-    with_result: BTreeSet<Key>,
-    /// The templates that have become shared ones. `None` while one is being converted.
-    pub(super) shared: RefCell<BTreeMap<Key, Option<Result<Signature, Refusal>>>>,
-}
-
-/// Identifies a template: the position of its document, and its path.
-pub(super) type Key = (usize, String);
-
-impl<'d> Definitions<'d> {
-    pub(super) fn new(documents: &'d [Document]) -> Self {
-        let mut names = vec![String::new(); documents.len()];
-        let mut taken = BTreeSet::new();
-        // Others refer to a WorkflowTemplate by its name, so it keeps that name.
-        let mut order: Vec<_> = documents.iter().enumerate().filter(|(_, document)| document.is_workflow()).collect();
-        order.sort_by_key(|(_, document)| !document.is_library());
-        for (position, document) in order {
-            let base = kebab(document.argo_name());
-            let mut candidates = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}-{number}")));
-            names[position] = candidates.find(|name| taken.insert((document.namespace(), name.clone()))).unwrap_or_default();
-        }
-        let mut definitions = Self { documents, names, with_result: BTreeSet::new(), shared: RefCell::default() };
-        let templates = documents.iter().filter(|document| document.is_workflow()).flat_map(Document::templates);
-        definitions.with_result = templates.flat_map(|template| definitions.results_read_in(&template)).collect();
-        definitions
-    }
-
-    fn results_read_in(&self, template: &At<'d>) -> Vec<Key> {
-        let text = template.value.to_string().replace("\\\"", "'");
-        let mut found = Vec::new();
-        for step in steps_of(template) {
-            let Ok(target) = self.target(&step) else { continue };
-            if [format!(".{}.outputs.result", step.name()), format!("['{}'].outputs.result", step.name())]
-                .iter()
-                .any(|read| text.contains(read))
-            {
-                found.push(self.key(&target));
-            }
-            found.extend(step.get("inline").iter().flat_map(|inline| self.results_read_in(inline)));
-        }
-        found
-    }
-
-    pub(super) fn key(&self, template: &At<'_>) -> Key {
-        (self.documents.iter().position(|document| std::ptr::eq(document, template.document)).unwrap_or_default(), template.path.clone())
-    }
-
-    pub(super) fn name(&self, document: &Document) -> &str {
-        &self.names[self.key(&document.root()).0]
-    }
-
-    pub(super) fn needs_result(&self, template: &At<'_>) -> bool {
-        self.with_result.contains(&self.key(template))
-    }
-
-    /// The document of a kind that a reference names, in the namespace of that reference if there is one.
-    fn find(&self, kind: &str, reference: &At<'_>) -> Option<&'d Document> {
-        let named = self.documents.iter().filter(|document| document.kind() == kind && document.argo_name() == reference.name());
-        named.min_by_key(|document| document.namespace() != reference.document.namespace())
-    }
-
-    /// The definition that a `templateRef` or `workflowTemplateRef` names.
-    pub(super) fn library(&self, reference: &At<'_>) -> Result<&'d Document, Refusal> {
-        let kind = if reference.is_true("clusterScope") { "ClusterWorkflowTemplate" } else { "WorkflowTemplate" };
-        let missing = || reference.refusal(format!("the {kind} `{}` is not among the files", reference.name()), "name its file, too");
-        self.find(kind, reference).ok_or_else(missing)
-    }
-
-    /// The value that a `configMapKeyRef` names.
-    pub(super) fn configured(&self, reference: &At<'_>) -> Result<String, Refusal> {
-        let key = reference.need("key")?.text();
-        let value = self.find("ConfigMap", reference).and_then(|map| map.root().get("data")?.get(&key));
-        let hint = format!("name a file with it, too: `kubectl get configmap {} -o yaml`", reference.name());
-        Ok(value
-            .ok_or_else(|| reference.refusal(format!("no ConfigMap `{}` among the files has `{key}`", reference.name()), &hint))?
-            .text())
-    }
-
-    /// The name of another definition in the same namespace whose workflow has these locks.
-    pub(super) fn other_with_lock(&self, locks: &At<'_>) -> Option<&'d str> {
-        let others =
-            self.documents.iter().filter(|other| !std::ptr::eq(*other, locks.document) && other.namespace() == locks.document.namespace());
-        let has_them = |other: &&Document| other.spec().is_ok_and(|spec| spec.value["synchronization"] == *locks.value);
-        others.filter(|other| other.argo_name() != locks.document.argo_name()).find(has_them).map(Document::argo_name)
-    }
-
-    /// The template that a step or a hook calls.
-    pub(super) fn target(&self, step: &At<'d>) -> Result<At<'d>, Refusal> {
-        if let Some(inline) = step.get("inline") {
-            return Ok(inline);
-        }
-        match step.get("templateRef") {
-            Some(reference) => named(self.library(&reference)?, &reference.need("template")?),
-            None => named(step.document, &step.need("template")?),
-        }
-    }
-}
-
-/// The template of a document that has this name.
-pub(super) fn named<'d>(document: &'d Document, name: &At<'_>) -> Result<At<'d>, Refusal> {
-    let hint = if name.text().contains("{{") { "a `use` has a fixed name; write one step with an `if` for each template" } else { "" };
-    let found = document.templates().into_iter().find(|template| template.name() == name.text());
-    found.ok_or_else(|| name.refusal(format!("there is no template `{}`", name.text()), hint))
 }
 
 /// The steps or tasks of a template.

@@ -1,15 +1,23 @@
 //! Converts the templates that consist of `steps`, and what they share with a `dag`.
 
+use std::rc::Rc;
+
 use serde_json::{Map, Value, json};
 
 use super::{
-    Refusal, call, condition,
-    document::{At, named},
+    Refusal, call, container,
+    document::{At, steps_of},
+    expression, hooks,
     loops::is_loop,
     scope::{Called, File, Outputs, Scope},
     template::{Body, Converter, number},
     text::bare,
 };
+
+/// The most steps of a workflow.
+const STEPS_MAX: usize = 10_000;
+/// More `needs` don't fit into the text of a definition.
+const NEEDS_MAX: usize = 300_000;
 
 pub(super) const OF_STEP: &str = "name template templateRef inline arguments when withItems withParam withSequence continueOn hooks onExit";
 
@@ -25,7 +33,12 @@ pub(super) struct Pace {
 
 impl<'d> Converter<'_, 'd> {
     pub(super) fn graph(&mut self, template: &At<'d>, mut scope: Scope<'_>) -> Result<Body, Refusal> {
-        let width = template.get("parallelism").map(|most| number(&scope, &most)).transpose()?;
+        if steps_of(template).len() > STEPS_MAX {
+            return Err(
+                template.refusal(format!("a workflow has at most {STEPS_MAX} steps"), "use a loop for steps that differ only in values")
+            );
+        }
+        let width = template.pass(template.get("parallelism").map(|most| number(&scope, &most)).transpose());
         let pace = Pace { width, stops_at_failure: template.is_true("failFast") };
         let mut steps = match template.get("dag") {
             Some(dag) => self.dag(&dag, &mut scope, pace)?,
@@ -36,28 +49,34 @@ impl<'d> Converter<'_, 'd> {
         let goes_on = steps.iter().any(|step| step.get("continue_on_error").is_some()) || template.value["dag"]["failFast"] == false;
         if let Some(at) = template.get("failFast").filter(|_| pace.stops_at_failure && (goes_on || (has_loop && width > Some(1)))) {
             let message = "`failFast` of a template can't be converted with loops of several items at a time, or with steps that may fail";
-            return Err(at.refusal(message, "remove it, and consider `on_step_failure: cancel`"));
+            at.refuse(message, "remove it, and consider `on_step_failure: cancel`");
         }
-        if let Some(most) = template.get("parallelism").filter(|_| !is_chain && (has_loop || width < Some(steps.len() as u64))) {
-            return Err(most
-                .refusal("`parallelism` of a template can only limit one loop at a time", "give the steps a `Limit` with `concurrency`"));
+        if let Some(most) =
+            template.get("parallelism").filter(|_| width.is_some() && !is_chain && (has_loop || width < Some(steps.len() as u64)))
+        {
+            most.refuse("`parallelism` of a template can only limit one loop at a time", "give the steps a `Limit` with `concurrency`");
         }
         steps.iter_mut().for_each(|step| *step = in_reading_order(step.take()));
-        Ok(Body { steps, outputs: self.outputs(template, &scope)? })
+        Ok(Body { steps, outputs: self.outputs(template, &scope) })
     }
 
     /// The steps of each list begin when all of the list before have ended.
     fn sequence(&mut self, template: &At<'d>, scope: &mut Scope<'_>, pace: Pace) -> Result<Vec<Value>, Refusal> {
-        let (mut steps, mut before) = (Vec::new(), Vec::new());
+        let (mut steps, mut before, mut needs) = (Vec::new(), Vec::new(), 0);
         for parallel in template.list("steps") {
             let mut ends = Vec::new();
             for step in parallel.elements() {
-                step.only(OF_STEP)?;
-                let mut converted = self.step(&step, scope, pace, false)?;
+                needs += before.len();
+                if needs > NEEDS_MAX {
+                    return Err(step.refusal("too many steps wait for too many others", "move each list of parallel steps into a template"));
+                }
+                step.allow(OF_STEP);
+                let mut converted = self.step(&step, scope, pace, false);
                 ends.extend(converted.iter().map(|step| step["id"].clone()));
                 if !before.is_empty() {
                     converted[0]["needs"] = before.clone().into();
                 }
+                hooks::begin_together(&mut converted);
                 steps.extend(converted);
             }
             before = if ends.is_empty() { before } else { ends };
@@ -65,17 +84,21 @@ impl<'d> Converter<'_, 'd> {
         Ok(steps)
     }
 
-    /// A step, and after it its exit handler if it has one. `is_watched` is true if later steps ask for its failure.
-    pub(super) fn step(&mut self, step: &At<'d>, scope: &mut Scope<'_>, pace: Pace, is_watched: bool) -> Result<Vec<Value>, Refusal> {
-        let template = self.definitions.target(step)?;
-        let is_loop = is_loop(step);
+    /// A step, and after it those of its hooks. `is_watched` is true if later steps ask for its failure.
+    pub(super) fn step(&mut self, step: &At<'d>, scope: &mut Scope<'_>, pace: Pace, is_watched: bool) -> Vec<Value> {
+        let (template, is_loop) = (step.pass(self.definitions.target(step).map(Some)), is_loop(step));
+        let body = template.as_ref().and_then(|template| {
+            let body = if is_loop { self.for_each(step, template, scope, pace) } else { self.call(template, step, scope, &step.name()) };
+            step.pass(body.map(Some))
+        });
+        let is_refused = body.is_none();
         let Body { mut steps, outputs } =
-            if is_loop { self.for_each(step, &template, scope, pace)? } else { self.call(&template, step, scope, &step.name())? };
+            body.unwrap_or_else(|| Body { steps: vec![json!({"id": scope.unit.new_id(&step.name())})], outputs: Outputs::new() });
         let when = step.get("when").filter(|_| !is_loop);
         if let Some(when) = &when {
-            steps[0]["if"] = bare(&condition::when(when, scope)?).into();
+            steps[0]["if"] = bare(&when.pass(expression::when(when, scope))).into();
         }
-        step.get("continueOn").iter().try_for_each(|rules| rules.only("failed error"))?;
+        step.get("continueOn").iter().for_each(|rules| rules.allow("failed error"));
         if is_watched || step.value["continueOn"]["failed"] == true {
             steps[0]["continue_on_error"] = true.into();
         } else if let Some(rules) = step.get("continueOn").filter(|rules| rules.is_true("error")) {
@@ -86,64 +109,51 @@ impl<'d> Converter<'_, 'd> {
         let id = steps[0]["id"].as_str().unwrap_or_default().to_owned();
         let default =
             |parameter: At<'_>| Some((format!("parameters.{}", parameter.name()), parameter.get("valueFrom")?.get("default")?.text()));
-        let defaults = template.list("outputs.parameters").into_iter().filter_map(default).collect();
-        scope.called.insert(step.name(), Called { id: id.clone(), outputs, defaults, may_be_skipped: when.is_some(), may_fail });
-
-        step.get("hooks").iter().try_for_each(|hooks| only_exit(hooks))?;
-        let (handler, caller) = match (step.get("hooks").and_then(|hooks| hooks.get("exit")), step.get("onExit")) {
-            (None, None) => return Ok(steps),
-            (Some(at), _) | (None, Some(at)) if is_loop => {
-                return Err(at.refusal("an exit handler of a loop can't be converted", "move it into a template"));
-            }
-            (Some(hook), _) => (self.definitions.target(&hook)?, hook),
-            (None, Some(name)) => (named(step.document, &name)?, name),
+        let called = Called {
+            id: id.clone(),
+            outputs,
+            defaults: template.iter().flat_map(|template| template.list("outputs.parameters")).filter_map(default).collect(),
+            may_be_skipped: when.is_some(),
+            // Its hooks also run after a failure.
+            may_fail: true,
+            in_details: template.filter(|_| !is_loop).and_then(|template| container::outputs_in_details(&template)),
+            position: scope.called.len(),
+            is_refused,
         };
-        let mut scope = scope.clone();
-        scope.called.entry(step.name()).and_modify(|called| called.may_fail = true);
-        let mut after = self.call(&handler, &caller, &scope, &format!("{}-exit", step.name()))?.steps.remove(0);
-        (after["needs"], after["run_on"]) = (json!([id]), json!("always"));
-        after["if"] = format!("steps.{id}.status in ['succeeded', 'failed']").into();
-        steps.push(after);
-        Ok(steps)
+        Rc::make_mut(&mut scope.called).insert(step.name(), called);
+        steps.extend(step.pass(self.hooks_of_step(step, &id, scope)));
+        scope.change(&step.name(), |called| called.may_fail = may_fail);
+        steps
     }
 
-    fn outputs(&mut self, template: &At<'d>, scope: &Scope<'_>) -> Result<Outputs, Refusal> {
+    fn outputs(&mut self, template: &At<'d>, scope: &Scope<'_>) -> Outputs {
         let mut outputs = Outputs::new();
         for parameter in template.list("outputs.parameters") {
-            parameter.only("name value valueFrom description globalName")?;
+            parameter.allow("name value valueFrom description globalName");
             self.leave_out(&parameter, "description globalName");
-            let value = match parameter.get("valueFrom") {
-                None => scope.text(&parameter.need("value")?)?.expression(),
-                Some(from) => {
-                    from.only("parameter expression default")?;
-                    let mut scope = scope.clone();
-                    for called in scope.called.values_mut().filter(|_| from.get("default").is_some()) {
-                        called.defaults =
-                            called.outputs.keys().filter_map(|key| Some((key.clone(), from.get("default")?.text()))).collect();
-                    }
-                    match from.get("expression") {
-                        Some(source) => condition::text_of_expression(&source.text(), &scope, &source)?,
-                        None => scope.text(&from.need("parameter")?)?.expression(),
-                    }
-                }
-            };
-            outputs.insert(format!("parameters.{}", parameter.name()), value);
+            outputs.insert(format!("parameters.{}", parameter.name()), parameter.pass(output(&parameter, scope)));
         }
         for artifact in template.list("outputs.artifacts") {
-            let File::Stored(file) = call::file(&artifact, scope)? else {
-                return Err(artifact.refusal("a file that is `raw` or has a `subPath` can't be an output", "let a step write it"));
-            };
-            outputs.insert(format!("artifacts.{}", artifact.name()), file);
+            let file = call::file(&artifact, scope).and_then(|file| match file {
+                File::Stored(file) => Ok(file),
+                _ => Err(artifact.refusal("a file with `raw`, `http` or a `subPath` can't be an output", "let a step write it")),
+            });
+            outputs.insert(format!("artifacts.{}", artifact.name()), artifact.pass(file));
         }
-        Ok(outputs)
+        outputs
     }
 }
 
-/// Refuses all hooks except for one that runs at every end.
-pub(super) fn only_exit(hooks: &At<'_>) -> Result<(), Refusal> {
-    let hint = "use `finally`, a step with `run_on`, or a Notifier";
-    hooks.only("exit").map_err(|other| Box::new(quorus_language::Diagnostic { hint: hint.to_owned(), ..*other }))?;
-    hooks.get("exit").iter().try_for_each(|exit| exit.only("template templateRef arguments"))
+/// The value of an output parameter of steps or a DAG.
+fn output(parameter: &At<'_>, scope: &Scope<'_>) -> Result<String, Refusal> {
+    let Some(from) = parameter.get("valueFrom") else { return Ok(scope.text(&parameter.need("value")?)?.expression()) };
+    from.only("parameter expression default")?;
+    let mut scope = scope.clone();
+    scope.forced_default = from.get("default").map(|default| default.text());
+    match from.get("expression") {
+        Some(source) => expression::text(&source.text(), &scope, &source),
+        None => Ok(scope.text(&from.need("parameter")?)?.expression()),
+    }
 }
 
 /// A step whose fields say first when it runs.

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{
-    Refusal, condition,
+    Refusal,
     document::At,
+    expression,
     graph::{Pace, in_reading_order},
     scope::{Item, Outputs, Scope},
     template::{Body, Converter},
@@ -26,10 +27,18 @@ pub(super) fn is_loop(step: &At<'_>) -> bool {
 impl<'d> Converter<'_, 'd> {
     /// The loop for a step that calls `template` for each item.
     pub(super) fn for_each(&mut self, step: &At<'d>, template: &At<'d>, scope: &Scope<'_>, pace: Pace) -> Result<Body, Refusal> {
-        let (items, are_texts) = items(step, scope)?;
+        let (mut items, are_texts) = step.pass(items(step, scope));
+        // If a `when` that does not read the item is false, the items need not be a list.
+        let for_all = step.get("when").and_then(|when| when.document.obstacles.collect(|| expression::when(&when, scope)).ok());
+        let computed = items.as_str().and_then(|items| items.strip_prefix("${")?.strip_suffix('}'));
+        let guarded = for_all.zip(computed).map(|(when, list)| format!("${{{} ? ({list}) : []}}", bare(&when)));
+        let when = step.get("when").filter(|_| guarded.is_none());
+        items = guarded.map_or(items, Value::from);
         let is_one_by_one = pace.stops_at_failure && pace.width == Some(1);
         let item = Item { expression: if is_one_by_one { "carried[0]" } else { "item" }, is_text: are_texts };
-        let (id, scope) = (scope.unit.new_id(&step.name()), Scope { item: Some(item), ..scope.clone() });
+        let (id, mut scope) = (scope.unit.new_id(&step.name()), scope.clone());
+        scope.item = Some(item);
+        let when = when.map(|when| when.pass(expression::when(&when, &scope)));
         let name =
             if template.name().is_empty() || template.name() == step.name() { format!("{}-item", step.name()) } else { template.name() };
         let mut body = self.call(template, step, &scope, &name)?;
@@ -38,8 +47,7 @@ impl<'d> Converter<'_, 'd> {
         let mut inner = body.steps.remove(0);
         if is_one_by_one {
             // A `for_each` would go on with the other items after a failure.
-            let when = step.get("when").map(|when| condition::when(&when, &scope)).transpose()?;
-            inner["if"] = format!("size(carried) > 0{}", when.map(|when| format!(" && ({when})")).unwrap_or_default()).into();
+            inner["if"] = format!("size(carried) > 0{}", when.map(|when| format!(" && ({})", bare(&when))).unwrap_or_default()).into();
             let next = "${size(carried) > 1 ? carried.slice(1, size(carried)) : []}";
             let repeat = json!({"initial": items, "next": next, "until": "size(carried) == 0", "max_iterations": ITERATIONS_MAX, "steps": [in_reading_order(inner)]});
             return Ok(Body { steps: vec![json!({"id": id, "repeat": repeat})], outputs: Outputs::new() });
@@ -49,8 +57,8 @@ impl<'d> Converter<'_, 'd> {
         if !collect.is_empty() {
             each["collect"] = collect.into();
         }
-        if let Some(when) = step.get("when") {
-            inner["if"] = bare(&condition::when(&when, &scope)?).into();
+        if let Some(when) = when {
+            inner["if"] = bare(&when).into();
             if !members.is_empty() {
                 let all: Vec<String> = body.outputs.iter().map(|(key, value)| format!("'{}': {value}", members[key])).collect();
                 each["collect"] = format!(
@@ -90,7 +98,7 @@ fn items(step: &At<'_>, scope: &Scope<'_>) -> Result<(Value, bool), Refusal> {
     }
     if let Some(parameter) = step.get("withParam") {
         let text = scope.text(&parameter)?;
-        let list = text.fixed().and_then(|json| serde_json::from_str(&json).ok()).map(|list| escaped(&list));
+        let list = text.fixed().and_then(|json| serde_json::from_str(&json).ok()).filter(Value::is_array).map(|list| escaped(&list));
         let source = text.expression();
         // The list of a loop before this one need not be encoded first.
         let encoded = source.strip_prefix("json.encode").filter(|call| bare(call) != *call);

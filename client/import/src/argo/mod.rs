@@ -1,39 +1,52 @@
 //! Converts the definitions of Argo Workflows (ADR 0118).
 //!
 //! Invariant: each field of a definition is converted, or is named in a note because it does not change the result. With any other
-//! field, the definition is refused.
+//! field, the workflow or the shared template that needs it is refused.
 //!
-//! - `document` reads files, and checks which fields a mapping has.
-//! - `workflow` converts a definition. `cron` adds the schedules of a `CronWorkflow`.
-//! - `template` converts a template, and `call` the step that calls one. `graph` and `dag` have the templates that consist of such
-//!   steps, `loops` their loops, and `recursion` those that call themselves.
-//! - `container` converts those that run a pod, `command` their commands, and `pod` what becomes a profile.
-//! - `scope` knows what `{{...}}` stands for, `text` has the result, and `condition` converts `when` and `{{=...}}`.
+//! - `document` reads files, and checks which fields a mapping has. `definitions` knows how documents refer to each other.
+//! - `workflow` converts a definition, and `inputs` its parameters. `settings` has what it sets for all templates. `cron` adds the
+//!   schedules of a `CronWorkflow`.
+//! - `template` converts a template, `retry` its retries and time limits, and `call` the step that calls one. `graph` and `dag` have the
+//!   templates that consist of such steps, `loops` their loops, `hooks` their hooks, and `recursion` those that call themselves.
+//! - `container` converts those that run a pod, `command` their commands, and `pod` what becomes a profile. `container_set` has
+//!   those with several containers, and `http` requests and downloads.
+//! - `scope` knows what `{{...}}` stands for, `text` has the result, and `expression` converts `when` and `{{=...}}`.
+//! - `obstacles` collects what can't be converted. `finish` checks the results together, and makes their files.
 
 mod call;
 mod command;
-mod condition;
 mod container;
+mod container_set;
 mod cron;
 mod dag;
+mod definitions;
 mod document;
+mod expression;
+mod finish;
 mod graph;
+mod hooks;
+mod http;
+mod inputs;
 mod loops;
+mod obstacles;
 mod pod;
 mod recursion;
+mod retry;
 mod scope;
+mod settings;
 mod template;
 mod text;
 mod workflow;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, path::PathBuf};
 
-use quorus_language::{Diagnostic, Library, TEMPLATE_KIND, applying::documents, read_resources, value_to_yaml};
+use quorus_language::{Diagnostic, value_to_yaml};
 use serde_json::Value;
 
-use self::document::{Definitions, Document};
+pub use self::finish::files;
+use self::{definitions::Definitions, document::Document, obstacles::Obstacles};
 
-/// Why a definition is not converted.
+/// Why something is not converted.
 type Refusal = Box<Diagnostic>;
 
 /// What has become of one document.
@@ -47,28 +60,34 @@ pub struct Imported {
     pub name: String,
     /// The result.
     pub outcome: Outcome,
+    /// All reasons why it is refused. A converted library has those of its refused templates, and of its refused entry point.
+    pub obstacles: Vec<Diagnostic>,
 }
 
 /// The result of converting a document.
 #[derive(Debug)]
 pub enum Outcome {
-    /// It was converted.
+    /// It was converted. If it has obstacles, it is a library of which only a part was converted.
     Converted(Converted),
-    /// Its meaning can't be kept, or it has a mistake.
+    /// Its meaning can't be kept, or it has a mistake. This is the first of its obstacles.
     Refused(Box<Diagnostic>),
     /// It is no definition of a workflow, but for example a `ConfigMap`.
     Other,
 }
 
 /// A converted definition.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Converted {
     /// The definitions for Quorus, as people write them.
     pub definitions: Vec<Value>,
-    /// The profiles that its pods need, by name.
+    /// The profiles that its pods need, by name. Definitions with equal pods have the same.
     pub profiles: BTreeMap<String, Value>,
     /// What was left out or works in another way, each at its place in the text.
     pub notes: Vec<Diagnostic>,
+    /// The path of its file.
+    path: PathBuf,
+    /// The templates of its workflow that are copies from a library, each with the name of the shared template.
+    copies: BTreeMap<String, String>,
 }
 
 impl Converted {
@@ -76,61 +95,50 @@ impl Converted {
     pub fn yaml(&self) -> String {
         self.definitions.iter().map(value_to_yaml).collect::<Vec<_>>().join("---\n")
     }
+
+    fn extend(&mut self, more: Self) {
+        self.definitions.extend(more.definitions);
+        self.profiles.extend(more.profiles);
+        self.notes.extend(more.notes);
+        self.copies.extend(more.copies);
+    }
+}
+
+/// What could be converted of a document, and why the rest could not.
+#[derive(Default)]
+struct Conversion {
+    result: Converted,
+    obstacles: Vec<Diagnostic>,
 }
 
 /// Converts the documents of some texts, which come with their names. They may refer to each other.
 pub fn import(texts: &[(&str, &str)]) -> Vec<Imported> {
-    let read: Vec<Document> = texts.iter().flat_map(|(name, text)| Document::all(name, text)).collect();
+    let obstacles = Obstacles::default();
+    let mut read: Vec<Document> = texts.iter().flat_map(|(name, text)| Document::all(name, text, &obstacles)).collect();
+    read.iter_mut().enumerate().for_each(|(position, document)| document.position = position);
     let definitions = Definitions::new(&read);
-    let convert = |document: &Document| match &document.mistake {
-        Some(mistake) => Outcome::Refused(mistake.clone()),
-        None if !document.is_workflow() => Outcome::Other,
-        None => workflow::convert(&definitions, document).map_or_else(Outcome::Refused, Outcome::Converted),
-    };
-    let mut outcomes: Vec<Outcome> = read.iter().map(convert).collect();
-    // A refused definition takes its templates with it, so those that use them are checked again.
-    while refuse_invalid(&read, &mut outcomes) {}
-    // Several definitions may need the same limit.
-    let mut limits = BTreeSet::new();
-    for outcome in &mut outcomes {
-        if let Outcome::Converted(converted) = outcome {
-            converted
-                .definitions
-                .retain(|definition| definition["kind"] != "Limit" || limits.insert(definition["metadata"]["name"].to_string()));
+    // A CronWorkflow needs to know the workflow that a library has become.
+    let mut order: Vec<&Document> = read.iter().collect();
+    order.sort_by_key(|document| !document.is_library());
+    let mut conversions: Vec<Conversion> = read.iter().map(|_| Conversion::default()).collect();
+    for document in order {
+        match &document.mistake {
+            Some(mistake) => conversions[document.position].obstacles.push(Diagnostic::clone(mistake)),
+            None if document.is_workflow() => conversions[document.position] = workflow::convert(&definitions, document),
+            None => {}
         }
     }
-    let imported = |(document, outcome): (&Document, _)| Imported {
-        source: document.source.name.clone(),
-        kind: document.kind().to_owned(),
-        name: document.argo_name().to_owned(),
-        outcome,
+    finish::all(&definitions, &read, &mut conversions);
+    let imported = |(document, Conversion { mut result, obstacles }): (&Document, Conversion)| {
+        let obstacles: Vec<Diagnostic> = obstacles::in_order(obstacles).into_iter().map(obstacles::shown).collect();
+        result.notes = obstacles::in_order(result.notes);
+        let outcome = match obstacles.first() {
+            Some(first) if result.definitions.is_empty() => Outcome::Refused(Box::new(first.clone())),
+            _ if document.is_workflow() => Outcome::Converted(result),
+            _ => Outcome::Other,
+        };
+        let (kind, name) = (document.kind().to_owned(), document.argo_name().to_owned());
+        Imported { source: document.source.name.clone(), kind, name, outcome, obstacles }
     };
-    read.iter().zip(outcomes).map(imported).collect()
-}
-
-/// Refuses each definition whose result `quorus validate` would refuse. True if there was one.
-fn refuse_invalid(read: &[Document], outcomes: &mut [Outcome]) -> bool {
-    let yaml = |outcome: &Outcome| if let Outcome::Converted(converted) = outcome { converted.yaml() } else { String::new() };
-    let mut library = Library::default();
-    outcomes.iter().for_each(|outcome| library.add_text(&yaml(outcome), "the result"));
-    let mistake = |text: &String| {
-        let resource = read_resources(text, "the result").pop()?;
-        let unread = resource.diagnostics.iter().find(|found| found.is_error()).map(|found| found.message.clone());
-        unread.or_else(|| match resource.kind.as_str() {
-            quorus_language::KIND => {
-                library.load(text, "the result").err()?.into_iter().find(Diagnostic::is_error).map(|found| found.message)
-            }
-            TEMPLATE_KIND => library.problems(&resource.decode().ok()?).into_iter().find(|found| !found.warning).map(|found| found.message),
-            _ => None,
-        })
-    };
-    let mut has_refused = false;
-    for (document, outcome) in read.iter().zip(outcomes) {
-        if let Some(why) = documents(&yaml(outcome)).iter().find_map(mistake) {
-            *outcome =
-                Outcome::Refused(document.root().refusal(format!("the result would be invalid: {why}"), "write this definition by hand"));
-            has_refused = true;
-        }
-    }
-    has_refused
+    read.iter().zip(conversions).map(imported).collect()
 }

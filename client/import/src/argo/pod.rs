@@ -1,14 +1,15 @@
 //! Makes profiles of what a workflow and its templates set for their pods.
 
-use quorus_language::DEFAULT_NAMESPACE;
+use quorus_pods::{merge, patch};
 use serde_json::{Map, Value, json};
 
 use super::{
     Refusal,
-    document::{At, Document},
-    scope::{PROFILES, Scope},
+    document::{At, CLUSTER_KIND, Document},
+    obstacles::{NO_VOLUME, with_code},
+    scope::{MOUNT, PROFILES, Scope, Unit},
     template::{Converter, fixed},
-    text::{Piece, Text, kebab},
+    text::{Piece, Text, embedded, kebab, quoted},
 };
 
 /// The fields that have the same name and meaning in a workflow, in a template and in the `spec` of a pod.
@@ -21,56 +22,30 @@ pub(super) const OF_TEMPLATE: &str = "serviceAccountName automountServiceAccount
     schedulerName resourceClaims priorityClassName podResources metadata podSpecPatch volumes sidecars initContainers";
 /// The fields of a container that stay as they are.
 pub(super) const OF_CONTAINER: &str = "volumeMounts envFrom securityContext imagePullPolicy ports lifecycle";
-/// The code of the refusal of a shared template that mounts a volume of its workflow.
-pub(super) const NO_VOLUME: &str = "no-volume";
+/// The longest part of a volume's name that stands in the name of a parameter.
+const VOLUME_CHARS_MAX: usize = 30;
 
 impl<'d> Converter<'_, 'd> {
-    /// Adds the `profiles` and the `volume` of a step to its `with`.
-    pub(super) fn pod(
-        &mut self,
-        template: &At<'d>,
-        container: &At<'d>,
-        scope: &Scope<'_>,
-        with: &mut Map<String, Value>,
-    ) -> Result<(), Refusal> {
-        let of_workflow = self.workflow_pod()?;
-        let mut pod = of_workflow.clone();
+    /// Adds the `profiles` and the `volume` of a step to its `with`. Returns true if the pod gets the token of an account.
+    pub(super) fn pod(&mut self, template: &At<'_>, container: &At<'_>, scope: &Scope<'_>, with: &mut Map<String, Value>) -> bool {
+        let mut pod = self.workflow_pod();
         for key in SAME.split(' ').chain(["priorityClassName", "podResources"]) {
-            if let Some(at) = self.field(template, key) {
+            if let Some(at) = template.get(key) {
                 self.needs.pod_fields.insert(key.to_owned());
-                pod["spec"][if key == "podResources" { "resources" } else { key }] = plain(&at, scope)?;
+                pod["spec"][if key == "podResources" { "resources" } else { key }] = plain(&at, scope);
             }
         }
-        if let Some(metadata) = self.field(template, "metadata").filter(|metadata| *metadata.value != json!({})) {
-            merge(&mut pod["metadata"], plain(&metadata, scope)?);
+        if let Some(metadata) = template.get("metadata").filter(|metadata| *metadata.value != json!({})) {
+            merge(&mut pod["metadata"], plain(&metadata, scope));
         }
-        let mut step = json!({"name": "step"});
-        for (key, at) in OF_CONTAINER.split(' ').filter_map(|key| Some((key, container.get(key)?))) {
-            step[key] = plain(&at, scope)?;
-        }
-        for variable in container.list("env").iter().filter(|variable| variable.get("valueFrom").is_some()) {
-            if variable.value["valueFrom"]["fieldRef"].to_string().contains("workflows.argoproj.io/") {
-                return Err(variable.refusal("pods of Quorus don't have the labels of Argo", "read the variables QUORUS_* in the command"));
-            }
-            merge(&mut step["env"], json!([plain(variable, scope)?]));
-        }
-        if let Some(resources) = container.get("resources") {
-            resources.only("requests limits claims")?;
-            for (side, amounts) in resources.value.as_object().into_iter().flatten() {
-                let others = amounts.as_object().map(|amounts| amounts.keys().filter(|name| !["cpu", "memory"].contains(&name.as_str())));
-                for name in others.into_iter().flatten() {
-                    step["resources"][side][name] = plain(&resources.need(side)?.need(name)?, scope)?;
-                }
-                if amounts.is_array() {
-                    step["resources"][side] = amounts.clone();
-                }
-            }
-        }
+        let mut step = step_container(container, scope);
         for (list, other) in
             ["initContainers", "sidecars"].iter().flat_map(|list| template.list(list).into_iter().map(move |other| (*list, other)))
         {
-            other.need("name")?;
-            let mut converted = plain(&other, scope)?;
+            if other.pass(other.need("name").map(Some)).is_none() {
+                continue;
+            }
+            let mut converted = plain(&other, scope);
             if converted.as_object_mut().and_then(|fields| fields.shift_remove("mirrorVolumeMounts")) == Some(true.into())
                 && step.get("volumeMounts").is_some()
             {
@@ -81,55 +56,62 @@ impl<'d> Converter<'_, 'd> {
             }
             merge(&mut pod["spec"]["initContainers"], json!([converted]));
         }
-        self.mount(template, scope, (&mut pod, &mut step), with)?;
+        let mut computed = self.mount(template, scope, (&mut pod, &mut step), with);
         if step.as_object().is_some_and(|fields| fields.len() > 1) {
-            merge(&mut pod["spec"]["containers"], json!([step]));
+            pod["spec"]["containers"] = json!([step]);
         }
         let mut own = Value::Object(std::mem::take(with));
-        if let Some(patch) = self.settings.as_ref().and_then(|settings| settings.get("podSpecPatch")) {
-            merge(&mut own, patched(&patch, scope)?.1);
-        }
-        if let Some(patch) = self.field(template, "podSpecPatch") {
-            let (spec, more) = patched(&patch, scope)?;
-            merge_spec(&mut pod, spec);
-            merge(&mut own, more);
+        let of_workflow = self.settings.as_ref().and_then(|settings| settings.get("podSpecPatch"));
+        for changes in of_workflow.into_iter().chain(template.get("podSpecPatch")) {
+            if let Some((spec, more)) = changes.pass(patched(&changes, scope).map(Some)) {
+                patch_spec(&mut pod, spec);
+                patch(&mut own, more);
+            }
         }
         *with = own.as_object().cloned().unwrap_or_default();
-        let name = self.definitions.name(self.document);
-        let own = if pod == of_workflow {
-            self.workflow_profile()?
-        } else {
-            Some(self.profile(&format!("{name}-{}", kebab(&template.name())), pod))
-        };
-        let profiles = match (self.settings.is_none().then(|| scope.global(PROFILES)).flatten(), own) {
-            (Some(given), Some(own)) => format!("${{{} + ['{own}']}}", given.expression()).into(),
-            (Some(given), None) => given.written(),
-            (None, own) => json!(own.map(|own| [own])),
+        let has_token = pod["spec"]["automountServiceAccountToken"] == true || pod["spec"].get("serviceAccountName").is_some();
+        let name = if pod == self.workflow_pod() { "pods".to_owned() } else { kebab(&template.name()) };
+        let own = (pod != json!({})).then(|| self.profile(&name, pod));
+        let profiles = match self.settings.is_none().then(|| scope.global(PROFILES)).flatten() {
+            Some(given) => {
+                computed.extend(own.as_deref().map(quoted));
+                let more = if computed.is_empty() { String::new() } else { format!(" + [{}]", computed.join(", ")) };
+                embedded(&format!("{}{more}", given.expression())).into()
+            }
+            None => json!(own.map(|own| [own])),
         };
         with.extend((!profiles.is_null()).then(|| ("profiles".to_owned(), profiles)));
-        Ok(())
+        has_token
     }
 
     /// Gives a pod the volumes that its containers mount. That of a `volumeClaimTemplates` becomes the volume of the run.
+    ///
+    /// A shared template does not know the volumes of its workflow. It gets a profile for each such mount as a parameter. The result has
+    /// the expressions that read these parameters.
     fn mount(
         &mut self,
-        template: &At<'d>,
+        template: &At<'_>,
         scope: &Scope<'_>,
         (pod, step): (&mut Value, &mut Value),
         with: &mut Map<String, Value>,
-    ) -> Result<(), Refusal> {
-        let of_workflow =
-            |key| self.settings.as_ref().and_then(|settings| settings.get(key)).map(|list| list.elements()).unwrap_or_default();
-        let (volumes, claims) = ([template.list("volumes"), of_workflow("volumes")].concat(), of_workflow("volumeClaimTemplates"));
+    ) -> Vec<String> {
+        let of_workflow = self.settings.as_ref().map(|settings| settings.named("volumes")).unwrap_or_default();
+        let claims = self.settings.as_ref().and_then(|settings| settings.get("volumeClaimTemplates")).map(|list| list.elements());
+        let (volumes, claims, mut given) = ([template.list("volumes"), of_workflow].concat(), claims.unwrap_or_default(), Vec::new());
+        let volume_of = |mount: &Value| volumes.iter().find(|volume| volume.value["name"] == mount["name"]);
         let is_claim = |mount: &Value| claims.iter().any(|claim| claim.value["metadata"]["name"] == mount["name"]);
         if let Some(mounts) = step.get_mut("volumeMounts").and_then(Value::as_array_mut) {
-            for mount in mounts.extract_if(.., |mount| is_claim(mount)) {
+            for mount in mounts.extract_if(.., |mount| volume_of(mount).is_none() && is_claim(mount)) {
                 if mount.as_object().is_some_and(|fields| fields.len() > 2)
                     || with.insert("volume".to_owned(), mount["mountPath"].clone()).is_some()
                 {
-                    return Err(template
-                        .refusal("the volume of a run is mounted once, as a whole", "mount it at one path, without further options"));
+                    template.refuse("the volume of a run is mounted once, as a whole", "mount it at one path, without further options");
                 }
+            }
+            for mount in mounts.extract_if(.., |mount| self.settings.is_none() && volume_of(mount).is_none()) {
+                let volume: String = kebab(mount["name"].as_str().unwrap_or_default()).chars().take(VOLUME_CHARS_MAX).collect();
+                let name = self.definitions.mounts.borrow_mut().name(&volume, &mount);
+                given.extend(scope.global(&format!("{MOUNT}{name}")).map(|profile| profile.expression()));
             }
             if mounts.is_empty() {
                 step.as_object_mut().map(|fields| fields.shift_remove("volumeMounts"));
@@ -137,71 +119,103 @@ impl<'d> Converter<'_, 'd> {
         }
         let containers = pod["spec"]["initContainers"].as_array().cloned().unwrap_or_default();
         for mount in containers.iter().chain([&*step]).filter_map(|container| container["volumeMounts"].as_array()).flatten() {
-            let Some(volume) = volumes.iter().find(|volume| volume.value["name"] == mount["name"]) else {
-                let refusal = template.refusal(format!("there is no volume {} for this pod", mount["name"]), "define it in `volumes`");
-                return Err(Box::new(quorus_language::Diagnostic { code: NO_VOLUME.to_owned(), ..*refusal }));
-            };
-            merge(&mut pod["spec"]["volumes"], json!([plain(volume, scope)?]));
-        }
-        Ok(())
-    }
-
-    /// What the workflow sets for all its pods.
-    fn workflow_pod(&self) -> Result<Value, Refusal> {
-        let (mut pod, unit) = (json!({}), super::scope::Unit::default());
-        let set = SAME.split(' ').chain(OF_WORKFLOW.split(' ')).filter_map(|key| Some((key, self.settings.as_ref()?.get(key)?)));
-        for (key, at) in set {
-            match key {
-                "podMetadata" => pod["metadata"] = plain(&at, &Scope::new(&unit))?,
-                "podSpecPatch" => merge_spec(&mut pod, patched(&at, &Scope::new(&unit))?.0),
-                "podResources" => pod["spec"]["resources"] = plain(&at, &Scope::new(&unit))?,
-                "podPriorityClassName" => pod["spec"]["priorityClassName"] = plain(&at, &Scope::new(&unit))?,
-                _ => pod["spec"][key] = plain(&at, &Scope::new(&unit))?,
+            match volume_of(mount) {
+                Some(volume) => merge(&mut pod["spec"]["volumes"], json!([plain(volume, scope)])),
+                None => {
+                    let refusal = template.refusal(format!("there is no volume {} for this pod", mount["name"]), "define it in `volumes`");
+                    template.document.obstacles.add(with_code(&refusal, NO_VOLUME));
+                }
             }
         }
-        Ok(pod)
+        given
+    }
+
+    /// The profile that a workflow gives a shared template for a mount of one of its volumes.
+    pub(super) fn mount_profile(&mut self, name: &str) -> String {
+        let mount = self.definitions.mounts.borrow().value(name);
+        let volumes = self.settings.as_ref().map(|settings| settings.named("volumes")).unwrap_or_default();
+        let volume = volumes.iter().find(|volume| volume.value["name"] == mount["name"]).map(|at| plain(at, &Scope::new(&Unit::default())));
+        self.profile(name, json!({"spec": {"volumes": [volume], "containers": [{"name": "step", "volumeMounts": [mount]}]}}))
+    }
+
+    /// What the workflow sets for all its pods, without its `podSpecPatch`.
+    fn workflow_pod(&self) -> Value {
+        let (mut pod, unit) = (json!({}), Unit::default());
+        let set = SAME.split(' ').chain(OF_WORKFLOW.split(' ')).filter_map(|key| Some((key, self.settings.as_ref()?.get(key)?)));
+        for (key, at) in set.filter(|(key, _)| *key != "podSpecPatch") {
+            let value = plain(&at, &Scope::new(&unit));
+            match key {
+                "podMetadata" => pod["metadata"] = value,
+                "podResources" => pod["spec"]["resources"] = value,
+                "podPriorityClassName" => pod["spec"]["priorityClassName"] = value,
+                _ => pod["spec"][key] = value,
+            }
+        }
+        pod
     }
 
     /// The profile with what the workflow sets for all its pods. `None` if it sets nothing.
-    pub(super) fn workflow_profile(&mut self) -> Result<Option<String>, Refusal> {
-        let (pod, name) = (self.workflow_pod()?, self.definitions.name(self.document));
-        Ok((pod != json!({})).then(|| self.profile(&format!("{name}-pods"), pod)))
+    pub(super) fn workflow_profile(&mut self) -> Option<String> {
+        let pod = self.workflow_pod();
+        (pod != json!({})).then(|| self.profile("pods", pod))
     }
 
-    /// The name of a profile for this part of a pod. Equal ones share a profile.
-    fn profile(&mut self, name: &str, mut pod: Value) -> String {
+    /// The name of a profile for this part of a pod. Equal ones of all definitions share a profile, which has the name of the first.
+    fn profile(&mut self, part: &str, mut pod: Value) -> String {
         // Pods of Quorus get no token unless their profile says so.
         if pod["spec"].get("serviceAccountName").is_some() && pod["spec"].get("automountServiceAccountToken").is_none() {
             pod["spec"]["automountServiceAccountToken"] = true.into();
         }
-        let is_shared = self.document.kind() == "ClusterWorkflowTemplate";
-        let profile =
-            json!({"namespaces": [if is_shared { "*" } else { self.document.namespace().unwrap_or(DEFAULT_NAMESPACE) }], "pod": pod});
-        let profiles = &mut self.result.profiles;
-        // The templates of a library are converted one by one, so their names must not depend on each other.
-        if let Some((known, _)) = profiles.iter().find(|(_, known)| **known == profile).filter(|_| self.settings.is_some()) {
-            return known.clone();
-        }
-        let namespace = self.document.namespace().map(|namespace| format!("{namespace}-")).unwrap_or_default();
-        let base = format!("{namespace}{}{}", name.trim_end_matches('-'), if self.settings.is_none() { "-shared" } else { "" });
-        let mut names = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}-{number}")));
-        let name = names.find(|name| profiles.get(name).is_none_or(|known| *known == profile)).unwrap_or_default();
-        profiles.insert(name.clone(), profile);
+        let is_for_all = self.document.kind() == CLUSTER_KIND;
+        let profile = json!({"namespaces": [if is_for_all { "*" } else { self.document.namespace_or_default() }], "pod": pod});
+        let (namespace, definition) = (self.document.namespace().unwrap_or_default(), self.definitions.name(self.document));
+        let mut profiles = self.definitions.profiles.borrow_mut();
+        let name = profiles.name(&kebab(&format!("{namespace}-{definition}-{part}")), &profile);
+        self.result.profiles.insert(name.clone(), profiles.value(&name));
         name
     }
 }
 
+/// The settings of a container that belong in a profile.
+fn step_container(container: &At<'_>, scope: &Scope<'_>) -> Value {
+    let mut step = json!({"name": "step"});
+    for (key, at) in OF_CONTAINER.split(' ').filter_map(|key| Some((key, container.get(key)?))) {
+        step[key] = plain(&at, scope);
+    }
+    for variable in container.list("env").iter().filter(|variable| variable.get("valueFrom").is_some()) {
+        if variable.value["valueFrom"]["fieldRef"].to_string().contains("workflows.argoproj.io/") {
+            variable.refuse("pods of Quorus don't have the labels of Argo", "read the variables QUORUS_* in the command");
+        }
+        merge(&mut step["env"], json!([plain(variable, scope)]));
+    }
+    let text = container.value.to_string();
+    if text.contains("ARGO_POD_NAME") || text.split("{{").skip(1).any(|tag| tag.trim_start().starts_with("pod.name")) {
+        merge(&mut step["env"], json!([{"name": "ARGO_POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}]));
+    }
+    let Some(resources) = container.get("resources") else { return step };
+    resources.allow("requests limits claims");
+    for (side, amounts) in ["requests", "limits"].into_iter().filter_map(|side| Some((side, resources.get(side)?))) {
+        let others = amounts.value.as_object().into_iter().flatten().filter(|(name, _)| !["cpu", "memory"].contains(&name.as_str()));
+        for (name, amount) in others.filter_map(|(name, _)| Some((name, amounts.get(name)?))) {
+            step["resources"][side][name] = plain(&amount, scope);
+        }
+    }
+    if let Some(claims) = resources.get("claims") {
+        step["resources"]["claims"] = plain(&claims, scope);
+    }
+    step
+}
+
 /// A value for a profile. The operator decides about profiles, so no run can compute a part of one.
-fn plain(at: &At<'_>, scope: &Scope<'_>) -> Result<Value, Refusal> {
-    Ok(match at.value {
-        Value::String(_) => fixed(scope, at).map_err(|refusal| with_profile_hint(&refusal))?.into(),
-        Value::Array(_) => at.elements().iter().map(|element| plain(element, scope)).collect::<Result<_, _>>()?,
+fn plain(at: &At<'_>, scope: &Scope<'_>) -> Value {
+    match at.value {
+        Value::String(_) => at.pass(fixed(scope, at).map_err(|refusal| with_profile_hint(&refusal))).into(),
+        Value::Array(_) => at.elements().iter().map(|element| plain(element, scope)).collect(),
         Value::Object(members) => {
-            let members = members.keys().filter_map(|key| Some(plain(&at.get(key)?, scope).map(|value| (key.clone(), value))));
-            Value::Object(members.collect::<Result<_, _>>()?)
+            Value::Object(members.keys().filter_map(|key| Some((key.clone(), plain(&at.get(key)?, scope)))).collect())
         }
         other => other.clone(),
-    })
+    }
 }
 
 fn with_profile_hint(refusal: &quorus_language::Diagnostic) -> Refusal {
@@ -213,11 +227,11 @@ fn with_profile_hint(refusal: &quorus_language::Diagnostic) -> Refusal {
 const MARK: &str = "QUORUSVALUE";
 
 /// What a `podSpecPatch` has for the `spec` of a pod, and for the `with` of its step. Only the latter can be computed.
-fn patched(patch: &At<'_>, scope: &Scope<'_>) -> Result<(Value, Value), Refusal> {
-    let pieces = scope.text(patch)?.0;
+fn patched(changes: &At<'_>, scope: &Scope<'_>) -> Result<(Value, Value), Refusal> {
+    let pieces = scope.text(changes)?.0;
     let marked = |(number, piece): (usize, &Piece)| match piece {
         Piece::Literal(text) => text.clone(),
-        Piece::Computed(_) => format!("{MARK}{number}{MARK}"),
+        Piece::Computed(_) | Piece::OfPod(_) => format!("{MARK}{number}{MARK}"),
     };
     let text: String = pieces.iter().enumerate().map(marked).collect();
     let restored = |value: &Value| {
@@ -228,18 +242,18 @@ fn patched(patch: &At<'_>, scope: &Scope<'_>) -> Result<(Value, Value), Refusal>
         };
         Text(text.split(MARK).enumerate().map(piece).collect()).written()
     };
-    let documents = Document::all("", &text);
+    let documents = Document::all("", &text, &changes.document.obstacles);
     let spec = documents
         .first()
         .filter(|document| document.mistake.is_none() && !text.contains("$patch"))
         .map(|document| document.root().value.clone());
-    let computed = || with_profile_hint(&patch.refusal("a profile is fixed, so this part of a pod can't be computed", ""));
-    let unreadable = || patch.refusal("this patch can't be converted", "write its fields into a profile");
+    let computed = || with_profile_hint(&changes.refusal("a profile is fixed, so this part of a pod can't be computed", ""));
+    let unreadable = || changes.refusal("this patch can't be converted", "write its fields into a profile");
     let mut spec = spec.filter(Value::is_object).ok_or_else(|| if text.contains(MARK) { computed() } else { unreadable() })?;
     let mut with = json!({});
     for container in spec.get_mut("containers").and_then(Value::as_array_mut).into_iter().flatten() {
         if container["name"] != "main" || ["image", "command", "args"].iter().any(|own| container.get(own).is_some()) {
-            return Err(patch.refusal(
+            return Err(changes.refusal(
                 "only a patch of the container `main` that keeps its command can be converted",
                 "write its fields into a profile",
             ));
@@ -275,29 +289,8 @@ fn patched(patch: &At<'_>, scope: &Scope<'_>) -> Result<(Value, Value), Refusal>
     if spec.to_string().contains(MARK) { Err(computed()) } else { Ok((spec, with)) }
 }
 
-fn merge_spec(pod: &mut Value, spec: Value) {
+fn patch_spec(pod: &mut Value, spec: Value) {
     if spec != json!({}) {
-        merge(&mut pod["spec"], spec);
-    }
-}
-
-/// Merges as the worker merges profiles: an entry of a list with a known name and path is merged, and other entries are added.
-fn merge(base: &mut Value, more: Value) {
-    match (base, more) {
-        (Value::Object(base), Value::Object(more)) => {
-            more.into_iter().for_each(|(key, value)| merge(base.entry(key).or_insert(Value::Null), value))
-        }
-        (Value::Array(base), Value::Array(more)) => {
-            for entry in more {
-                let is_same = |known: &&mut Value| {
-                    entry.get("name").is_some() && known["name"] == entry["name"] && known["mountPath"] == entry["mountPath"]
-                };
-                match base.iter_mut().find(is_same) {
-                    Some(known) => merge(known, entry),
-                    None => base.push(entry),
-                }
-            }
-        }
-        (base, more) => *base = more,
+        patch(&mut pod["spec"], spec);
     }
 }

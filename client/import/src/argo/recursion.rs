@@ -6,18 +6,16 @@ use serde_json::{Map, Value, json};
 use super::{
     Refusal,
     document::At,
+    obstacles::unless_copied,
     template::{Converter, Needs, Signature, member_of},
     text::snake,
 };
 
 /// How deep Argo lets templates call each other by default.
 pub(super) const DEPTH_MAX: u32 = 100;
-/// The code of the refusal of a shared template that calls itself.
-pub(super) const RECURSIVE: &str = "recursive";
 
 pub(super) fn in_library(template: &At<'_>) -> Refusal {
-    let refusal = template.refusal(format!("the template `{}` calls itself", template.name()), "write a loop as `repeat`");
-    Box::new(quorus_language::Diagnostic { code: RECURSIVE.to_owned(), ..*refusal })
+    unless_copied(&template.refusal(format!("the template `{}` calls itself", template.name()), "write a loop as `repeat`"))
 }
 
 impl<'d> Converter<'_, 'd> {

@@ -3,41 +3,56 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 
+use quorus_language::TEXT_BYTES_MAX;
+
 use super::{
-    Refusal, condition,
+    Refusal,
+    dag::Positions,
     document::At,
+    expression,
     template::member_of,
-    text::{Text, quoted, snake},
+    text::{Piece, Text, UniqueNames, quoted, snake},
 };
 
 /// The value of the workflow that lists its profiles. It is no variable of Argo, but is handed on like one.
 pub(super) const PROFILES: &str = "workflow.profiles";
+/// The beginning of the values that are handed on in the same way, and name the profile for one mount of a workflow's volume.
+pub(super) const MOUNT: &str = "workflow.mount.";
+/// The list of `{{workflow.parameters}}`.
+pub(super) const ALL_PARAMETERS: &str = "workflow.all-parameters";
 pub(super) const SCHEDULED_TIME: &str = "workflow.scheduledTime";
 
 /// The steps of one workflow or one template of Quorus.
 #[derive(Default)]
 pub(super) struct Unit {
     /// The values that only a workflow has, such as `workflow.parameters.x`. `None` in a template, which gets them as parameters.
-    pub(super) of_workflow: Option<BTreeMap<String, Text>>,
+    of_workflow: Option<BTreeMap<String, Text>>,
     /// True if a start can give parameters that `arguments` does not have, as to a `WorkflowTemplate`.
-    pub(super) takes_others: bool,
+    takes_others: bool,
     /// The values of the workflow that were read.
     pub(super) globals: RefCell<BTreeSet<String>>,
-    ids: RefCell<BTreeSet<String>>,
+    ids: RefCell<UniqueNames>,
 }
 
 impl Unit {
-    pub(super) fn of_workflow(values: BTreeMap<String, Text>) -> Self {
-        Self { of_workflow: Some(values), ..Self::default() }
+    pub(super) fn of_workflow(takes_others: bool) -> Self {
+        Self { of_workflow: Some(BTreeMap::new()), takes_others, ..Self::default() }
+    }
+
+    pub(super) fn set(&mut self, variable: &str, value: Text) {
+        self.of_workflow.get_or_insert_default().insert(variable.to_owned(), value);
+    }
+
+    pub(super) fn get(&self, variable: &str) -> Option<Text> {
+        self.of_workflow.as_ref()?.get(variable).cloned()
     }
 
     /// An id for a step with this name that no other step has.
     pub(super) fn new_id(&self, name: &str) -> String {
-        let base = snake(name);
-        let mut candidates = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}_{number}")));
-        candidates.find(|id| self.ids.borrow_mut().insert(id.clone())).unwrap_or_default()
+        self.ids.borrow_mut().take(&snake(name), '_')
     }
 }
 
@@ -59,6 +74,12 @@ pub(super) struct Called {
     pub(super) may_be_skipped: bool,
     /// True if later steps run although it has failed.
     pub(super) may_fail: bool,
+    /// Where the details of its failure have its outputs, by the same keys. `None` if it is no single pod.
+    pub(super) in_details: Option<Outputs>,
+    /// How many steps of its template come before it.
+    pub(super) position: usize,
+    /// True if it has an obstacle, so that its outputs are unknown.
+    pub(super) is_refused: bool,
 }
 
 /// A file that a template is given.
@@ -70,6 +91,14 @@ pub(super) enum File {
     Part(String, String),
     /// The content itself.
     Raw(Text),
+    /// The address from which the template has to download it.
+    Remote(Text),
+}
+
+impl Default for File {
+    fn default() -> Self {
+        Self::Stored("null".to_owned())
+    }
 }
 
 /// The variables at one place of a template.
@@ -79,9 +108,17 @@ pub(super) struct Scope<'u> {
     /// Variables by their whole names, such as `inputs.parameters.x`.
     pub(super) values: BTreeMap<String, Text>,
     pub(super) files: BTreeMap<String, File>,
-    pub(super) called: BTreeMap<String, Called>,
+    pub(super) called: Rc<BTreeMap<String, Called>>,
+    /// The earlier tasks of a DAG after whose failure the current one does not run.
+    pub(super) not_failed: Rc<Positions>,
+    /// The value of a skipped step's output, before its own default.
+    pub(super) forced_default: Option<String>,
+    /// The same after its own default.
+    default: Option<String>,
     /// Set in a loop.
     pub(super) item: Option<Item>,
+    /// The variables that have a value only in a pod, each with the text for which its shell puts that value.
+    pub(super) of_pod: &'static [(&'static str, &'static str)],
 }
 
 /// The item of a loop.
@@ -93,18 +130,20 @@ pub(super) struct Item {
 
 impl<'u> Scope<'u> {
     pub(super) fn new(unit: &'u Unit) -> Self {
-        Self { unit, values: BTreeMap::new(), files: BTreeMap::new(), called: BTreeMap::new(), item: None }
+        let (values, files, called, not_failed) = Default::default();
+        Self { unit, values, files, called, not_failed, forced_default: None, default: None, item: None, of_pod: &[] }
     }
 
     /// The same scope, in which each output of a skipped step that has no default of its own has this one.
     pub(super) fn with_default(&self, default: &str) -> Self {
-        let mut scope = self.clone();
-        for called in scope.called.values_mut() {
-            for key in called.outputs.keys() {
-                called.defaults.entry(key.clone()).or_insert_with(|| default.to_owned());
-            }
+        Self { default: Some(self.default.as_deref().unwrap_or(default).to_owned()), ..self.clone() }
+    }
+
+    /// Changes what is known of a step.
+    pub(super) fn change(&mut self, step: &str, change: impl FnOnce(&mut Called)) {
+        if let Some(called) = Rc::make_mut(&mut self.called).get_mut(step) {
+            change(called);
         }
-        scope
     }
 
     /// Converts a value that may have `{{...}}`.
@@ -113,19 +152,29 @@ impl<'u> Scope<'u> {
     }
 
     pub(super) fn text_of(&self, mut rest: &str, at: &At<'_>) -> Result<Text, Refusal> {
-        let mut text = Text::default();
+        let (mut text, mut bytes) = (Text::default(), 0);
         while let Some((before, tag, after)) =
             rest.split_once("{{").and_then(|(before, after)| after.split_once("}}").map(|(tag, after)| (before, tag, after)))
         {
             // In `{{{item}}}`, the first brace is text.
             let braces = tag.len() - tag.trim_start_matches('{').len();
             text.append(Text::literal(format!("{before}{}", &tag[..braces])));
-            text.append(match tag[braces..].trim() {
-                name if name.starts_with('=') => Text::computed(condition::text_of_expression(&name[1..], self, at)?),
-                name if is_variable(name) => self.variable(name, at)?,
+            let value = match tag[braces..].trim() {
+                name if name.starts_with('=') => expression::text(&name[1..], self, at).map(Text::computed),
+                name if is_variable(name) => match self.of_pod.iter().find(|(variable, _)| *variable == name) {
+                    Some((_, in_shell)) => Ok(Text(vec![Piece::OfPod(in_shell)])),
+                    None => self.variable(name, at),
+                },
                 // Argo leaves other tags as they are, such as those of Go templates.
-                _ => Text::literal(format!("{{{{{}}}}}", &tag[braces..])),
-            });
+                _ => Ok(Text::literal(format!("{{{{{}}}}}", &tag[braces..]))),
+            };
+            // A digit causes no further obstacle, wherever the tag stands.
+            let value = at.pass(value.map(Some)).unwrap_or_else(|| Text::literal("1"));
+            bytes += value.bytes();
+            if bytes > TEXT_BYTES_MAX {
+                return Err(at.refusal(format!("the values in this text have more than {TEXT_BYTES_MAX} bytes"), "pass them as files"));
+            }
+            text.append(value);
             rest = after;
         }
         text.append(Text::literal(rest));
@@ -146,12 +195,15 @@ impl<'u> Scope<'u> {
                 })
             }),
             ("steps" | "tasks", rest) => return self.of_step(rest, at).map(Text::computed),
+            ("workflow", "parameters") => self.global(ALL_PARAMETERS),
+            ("workflow", "parameters.json") if self.unit.get(name).is_none() => self.global(ALL_PARAMETERS),
+            ("workflow", member) if member == "profiles" || name.starts_with(MOUNT) => None,
             ("workflow", member) => of_run(member).map(Text::computed).or_else(|| self.global(name)),
             _ => None,
         };
         let hint = match name {
             "workflow.failures" => "in `finally`, read `run.error`, which has the first failure",
-            "retries" => "read `$QUORUS_ATTEMPT` in the command, which counts from 1",
+            "retries" | "pod.name" => "only the command and the `env` of a container can have it, and not in an expression",
             _ if name.starts_with("workflow.parameters.") => "add it to the workflow's `arguments`",
             _ if name.starts_with("workflow.outputs.") => "hand the value on as an output of each template",
             _ => "pass it as a parameter, or read the variables QUORUS_* in the command",
@@ -161,7 +213,8 @@ impl<'u> Scope<'u> {
 
     /// A value that only the workflow has.
     pub(super) fn global(&self, name: &str) -> Option<Text> {
-        let is_known = name.starts_with("workflow.parameters.") || ["workflow.status", SCHEDULED_TIME, PROFILES].contains(&name);
+        let is_known = ["workflow.parameters.", MOUNT].iter().any(|start| name.starts_with(start))
+            || ["workflow.status", SCHEDULED_TIME, PROFILES, ALL_PARAMETERS].contains(&name);
         self.unit.globals.borrow_mut().extend(is_known.then(|| name.to_owned()));
         match &self.unit.of_workflow {
             Some(values) => values.get(name).cloned().or_else(|| {
@@ -173,7 +226,7 @@ impl<'u> Scope<'u> {
     }
 
     /// `path` is such as `build.outputs.result`.
-    pub(super) fn of_step(&self, path: &str, at: &At<'_>) -> Result<String, Refusal> {
+    fn of_step(&self, path: &str, at: &At<'_>) -> Result<String, Refusal> {
         let (name, member) = path.split_once('.').unwrap_or((path, ""));
         let called = self
             .called
@@ -182,23 +235,35 @@ impl<'u> Scope<'u> {
         if member == "status" {
             return Ok(status(&format!("steps.{}.status", called.id)));
         }
+        if called.is_refused {
+            return Ok("null".to_owned());
+        }
+        let (step, may_fail) = (format!("steps.{}", called.id), called.may_fail && !self.not_failed.contains(called.position));
+        if member == "exitCode" && called.in_details.is_some() {
+            return Ok(format!("({step}.status == 'succeeded' ? '0' : text({step}.error.details.exit_code))"));
+        }
         let key = member.strip_prefix("outputs.").unwrap_or(member);
         let Some(value) = called.outputs.get(key).filter(|_| key != member) else {
             return Err(
                 at.refusal(format!("step `{name}` has no `{member}` in Quorus"), "let its command write the value to an output parameter")
             );
         };
-        if called.may_fail {
-            let hint = "let its command end with 0, and report the failure in an output parameter";
-            return Err(at.refusal(format!("step `{name}` may have failed, and then has no outputs in Quorus"), hint));
-        }
-        let otherwise =
-            if key.starts_with("artifacts.") { "null".to_owned() } else { quoted(called.defaults.get(key).map_or("", String::as_str)) };
-        Ok(if called.may_be_skipped {
-            format!("(steps.{}.status == 'succeeded' ? {value} : {otherwise})", called.id)
-        } else {
-            value.clone()
-        })
+        let default = self.forced_default.as_ref().or(called.defaults.get(key));
+        let is_file = key.starts_with("artifacts.");
+        let of_skipped = if is_file { "null".to_owned() } else { quoted(default.or(self.default.as_ref()).map_or("", String::as_str)) };
+        let otherwise = match called.in_details.as_ref().and_then(|paths| paths.get(key)) {
+            _ if !may_fail && !called.may_be_skipped => return Ok(value.clone()),
+            _ if !may_fail => of_skipped,
+            Some(path) if is_file || default.is_some() => {
+                format!("has({step}.error.details.{path}) ? {step}.error.details.{path} : {of_skipped}")
+            }
+            Some(path) => format!("{step}.status == 'skipped' ? {of_skipped} : {step}.error.details.{path}"),
+            None => {
+                let hint = "let its commands end with 0, and report the failure in an output parameter";
+                return Err(at.refusal(format!("step `{name}` may have failed, and then has no such output in Quorus"), hint));
+            }
+        };
+        Ok(format!("({step}.status == 'succeeded' ? {value} : {otherwise})"))
     }
 
     /// The file that a `from` names.

@@ -1,22 +1,32 @@
 //! Converts a template of Argo: to steps, and to a template of Quorus with these steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
+use quorus_language::{API_VERSION, TEMPLATE_KIND};
 use serde_json::{Map, Value, json};
 
 use super::{
     Converted, Refusal,
-    document::{At, Definitions, Document, Key, steps_of},
+    call::{self, has_content},
+    definitions::{Definitions, Key, SharedResult},
+    document::{At, CLUSTER_KIND, Document},
+    http,
+    obstacles::{needs_workflow, unless_copied},
     pod, recursion,
-    scope::{File, Outputs, PROFILES, Scope, Unit, global_parameter},
+    scope::{File, MOUNT, Outputs, PROFILES, Scope, Unit, global_parameter},
+    settings::Settings,
     text::{Text, embedded, kebab, snake},
-    workflow::Settings,
 };
 
 /// The namespace of the templates of a `ClusterWorkflowTemplate`.
-pub(super) const CLUSTER_NAMESPACE: &str = "cluster";
-/// The most attempts that a step can have.
-const ATTEMPTS_MAX: u64 = 1_000;
+const CLUSTER_NAMESPACE: &str = "cluster";
+/// The most templates of which each calls the next. The steps of the last one are in 16 containers, which Quorus allows.
+const NESTING_MAX: usize = 17;
+/// The fields of an input artifact.
+pub(super) const OF_ARTIFACT: &str = "name path raw http optional mode recurseMode archive";
 
 /// Converts the templates for one definition.
 pub(super) struct Converter<'c, 'd> {
@@ -32,7 +42,16 @@ pub(super) struct Converter<'c, 'd> {
     /// The templates that call themselves, by their names in `templates`.
     pub(super) recursive: BTreeMap<String, At<'d>>,
     /// `None` while the template is being converted.
-    own: BTreeMap<Key, Option<Signature>>,
+    own: BTreeMap<Key, Option<Result<Signature, Refusal>>>,
+    /// The templates whose steps it has made.
+    pub(super) visited: BTreeSet<Key>,
+}
+
+/// A converted template of a library.
+pub(super) struct Shared {
+    signature: Signature,
+    /// Its definition, with what that needs.
+    pub(super) result: Converted,
 }
 
 /// What steps need of their workflow, besides values.
@@ -92,6 +111,16 @@ pub(super) fn is_single(template: &At<'_>) -> bool {
     template.get("steps").is_none() && template.get("dag").is_none()
 }
 
+pub(super) fn is_pod(template: &At<'_>) -> bool {
+    template.get("container").or_else(|| template.get("script")).is_some()
+}
+
+/// Parameters in an order in which a default can read those without `{{...}}`, and the ones before it.
+pub(super) fn fixed_first(mut parameters: Vec<At<'_>>) -> Vec<At<'_>> {
+    parameters.sort_by_cached_key(At::has_tag);
+    parameters
+}
+
 impl<'c, 'd> Converter<'c, 'd> {
     pub(super) fn new(definitions: &'c Definitions<'d>, document: &'d Document, settings: Option<Settings<'d>>) -> Self {
         Self {
@@ -103,14 +132,12 @@ impl<'c, 'd> Converter<'c, 'd> {
             needs: Needs::default(),
             recursive: BTreeMap::new(),
             own: BTreeMap::new(),
+            visited: BTreeSet::new(),
         }
     }
 
     pub(super) fn note(&mut self, at: &At<'_>, message: impl Into<String>) {
-        let note = at.note(message);
-        if !self.result.notes.contains(&note) {
-            self.result.notes.push(note);
-        }
+        self.result.notes.push(at.note(message));
     }
 
     /// Notes those of these fields that a mapping has. They don't change the result.
@@ -122,17 +149,29 @@ impl<'c, 'd> Converter<'c, 'd> {
         }
     }
 
-    /// A field of a template, or else that of the workflow's `templateDefaults`.
-    pub(super) fn field(&self, template: &At<'d>, key: &str) -> Option<At<'d>> {
-        template.get(key).or_else(|| self.settings.as_ref()?.get("templateDefaults")?.get(key))
-    }
-
     /// The template of Quorus for one of Argo. That of a library is shared, unless the workflow has to change it.
-    pub(super) fn signature(&mut self, template: &At<'d>) -> Result<Signature, Refusal> {
-        let signature = match (template.document.is_library().then(|| shared(self.definitions, template)), &self.settings) {
-            (Some(shared), None) => shared?,
-            (Some(Ok(shared)), Some(settings)) if settings.can_use(&shared.needs) => shared,
-            _ => self.own_template(template)?,
+    pub(super) fn signature(&mut self, template: &At<'d>, caller: &At<'_>) -> Result<Signature, Refusal> {
+        let library = template.document;
+        let is_near = library.kind() == CLUSTER_KIND
+            || std::ptr::eq(library, self.document)
+            || library.namespace_or_default() == self.document.namespace_or_default()
+                && (self.settings.is_some() || self.document.kind() != CLUSTER_KIND);
+        let shared = (library.is_library() && is_near).then(|| shared(self.definitions, template));
+        let signature = match (shared.as_deref(), &self.settings) {
+            (Some(Ok(shared)), None) => shared.signature.clone(),
+            (Some(Ok(shared)), Some(settings)) if settings.can_use(self.definitions, &shared.signature) => shared.signature.clone(),
+            (_, Some(_)) => self.own_template(template)?,
+            (Some(Err(obstacles)), None) => {
+                if let Some(first) = obstacles.first().filter(|_| obstacles.iter().all(needs_workflow)) {
+                    return Err(Box::new(first.clone()));
+                }
+                let message = format!("this calls the template `{}` of `{}`, which is refused", template.name(), library.argo_name());
+                return Err(caller.refusal(message, "remove the obstacles of that template"));
+            }
+            (None, None) => {
+                let message = format!("`{}` may be in another namespace than its caller", library.argo_name());
+                return Err(unless_copied(&caller.refusal(message, "give both the same `metadata.namespace`")));
+            }
         };
         self.needs.fail_fast.extend(&signature.needs.fail_fast);
         self.needs.pod_fields.extend(signature.needs.pod_fields.iter().cloned());
@@ -140,18 +179,22 @@ impl<'c, 'd> Converter<'c, 'd> {
     }
 
     fn own_template(&mut self, template: &At<'d>) -> Result<Signature, Refusal> {
-        let key = self.definitions.key(template);
         let is_own = std::ptr::eq(template.document, self.document);
         let name = kebab(&if is_own { template.name() } else { format!("{}-{}", template.document.argo_name(), template.name()) });
-        if let Some(known) = self.own.get(&key) {
-            return known.clone().map_or_else(|| self.child_signature(template, name), Ok);
+        if let Some(known) = self.own.get(&template.key()) {
+            return known.clone().unwrap_or_else(|| self.child_signature(template, name));
         }
-        self.own.insert(key.clone(), None);
+        self.own.insert(template.key(), None);
+        let signature = self.add_template(template, name);
+        self.own.insert(template.key(), Some(signature.clone()));
+        signature
+    }
+
+    fn add_template(&mut self, template: &At<'d>, name: String) -> Result<Signature, Refusal> {
         if template.document.is_library() {
-            self.note(
-                template,
-                format!("the workflow has its own copy of `{}`, because of its own settings or of a recursion", template.name()),
-            );
+            let why = "because of its settings, its namespace or a recursion";
+            self.note(template, format!("the workflow uses a copy of `{}`, {why}", template.name()));
+            self.result.copies.insert(name.clone(), shared_name(self.definitions, template));
         }
         let (spec, signature) = self.template(template, name.clone())?;
         if self.recursive.contains_key(&name) {
@@ -163,35 +206,54 @@ impl<'c, 'd> Converter<'c, 'd> {
         if self.templates.insert(name.clone(), spec).is_some() {
             return Err(template.refusal(format!("two templates would have the name `{name}`"), "rename one of them"));
         }
-        self.own.insert(key, Some(signature.clone()));
         Ok(signature)
     }
 
     /// The `spec` of a template of Quorus.
-    pub(super) fn template(&mut self, template: &At<'d>, name: String) -> Result<(Value, Signature), Refusal> {
+    fn template(&mut self, template: &At<'d>, name: String) -> Result<(Value, Signature), Refusal> {
         let unit = Unit::default();
         let (mut scope, mut properties, mut required) = (Scope::new(&unit), Map::new(), Vec::new());
         for parameter in template.list("inputs.parameters") {
             let member = member_of(&format!("parameters.{}", parameter.name()));
-            let default = self.default_of(&parameter, &Scope::new(&Unit::default()))?.and_then(|default| default.fixed());
+            let default = if parameter.has_tag() {
+                self.note(&parameter, format!("`{member}` is required; the converted callers compute its default"));
+                None
+            } else {
+                parameter.pass(self.default_of(&parameter, &scope)).and_then(|default| default.fixed())
+            };
             required.extend(default.is_none().then(|| member.clone()));
             scope.values.insert(format!("inputs.parameters.{}", parameter.name()), Text::computed(format!("input.{member}")));
             properties.insert(member, property(&parameter, default));
         }
-        for artifact in template.list("inputs.artifacts").iter().filter(|artifact| artifact.get("raw").is_none()) {
+        for artifact in template.list("inputs.artifacts").iter().filter(|artifact| !has_content(artifact)) {
             let member = member_of(&format!("artifacts.{}", artifact.name()));
             required.extend((!artifact.is_true("optional")).then(|| member.clone()));
             scope.files.insert(artifact.name(), File::Stored(format!("input.{member}")));
             properties.insert(member, if artifact.is_true("optional") { json!({"default": null}) } else { json!({}) });
         }
         if properties.len() < template.list("inputs.parameters").len() + scope.files.len() {
-            return Err(template.refusal("two inputs would have the same name", "rename one of them"));
+            template.refuse("two inputs would have the same name", "rename one of them");
         }
-        let body = self.body(template, scope, &template.name())?;
+        let depth = self.definitions.depth.get();
+        if depth == NESTING_MAX {
+            let message = format!("at most {NESTING_MAX} templates can call each other in a row, and this one comes after them");
+            return Err(template.refusal(message, "start a part of them as a child run"));
+        }
+        self.definitions.depth.set(depth + 1);
+        let body = self.body(template, scope, &template.name());
+        self.definitions.depth.set(depth);
+        let body = body?;
         let globals = unit.globals.take();
         for global in &globals {
             required.extend((global != PROFILES).then(|| global_parameter(global)));
-            properties.insert(global_parameter(global), if global == PROFILES { json!({"default": []}) } else { json!({}) });
+            let rules = match global.strip_prefix(MOUNT).map(|mount| self.definitions.mounts.borrow().value(mount)) {
+                Some(mount) => json!({"description": format!("the name of a profile with this mount and its volume: {mount}")}),
+                None if global == PROFILES => json!({"default": []}),
+                None => json!({}),
+            };
+            if properties.insert(global_parameter(global), rules).is_some() {
+                template.refuse(format!("two inputs would have the name `{}`", global_parameter(global)), "rename one of them");
+            }
         }
         let (output, outputs) = body.output();
         let mut spec = Map::new();
@@ -203,7 +265,7 @@ impl<'c, 'd> Converter<'c, 'd> {
 
     /// The value that a parameter has by its own definition.
     pub(super) fn default_of(&mut self, parameter: &At<'_>, scope: &Scope<'_>) -> Result<Option<Text>, Refusal> {
-        parameter.only("name value default valueFrom enum description")?;
+        parameter.allow("name value default valueFrom enum description");
         let Some(from) = parameter.get("valueFrom").filter(|from| from.get("supplied").is_none()) else {
             return parameter.get("value").or_else(|| parameter.get("default")).map(|value| scope.text(&value)).transpose();
         };
@@ -216,98 +278,54 @@ impl<'c, 'd> Converter<'c, 'd> {
     /// The steps of a template whose inputs are in `scope`. If there is only one, it gets an id like `name`.
     pub(super) fn body(&mut self, template: &At<'d>, mut scope: Scope<'_>, name: &str) -> Result<Body, Refusal> {
         const ANY: &str = "name inputs outputs retryStrategy timeout activeDeadlineSeconds annotations metrics archiveLocation";
-        let kind = ["container", "script", "steps", "dag", "suspend", "http"]
+        let kind = ["container", "script", "steps", "dag", "suspend", "http", "containerSet"]
             .into_iter()
             .find(|kind| template.get(kind).is_some())
             .unwrap_or_default();
         let own = match kind {
-            "container" | "script" => format!("{} synchronization", pod::OF_TEMPLATE),
             "steps" | "dag" => "parallelism failFast metadata".to_owned(),
-            _ => "metadata".to_owned(),
+            "suspend" | "http" => "metadata".to_owned(),
+            "containerSet" => format!("metadata {}", pod::SAME),
+            _ => format!("{} synchronization", pod::OF_TEMPLATE),
         };
-        if kind.is_empty() || template.is_true("daemon") {
-            template.only(ANY)?;
+        self.visited.insert(template.key());
+        if kind.is_empty() {
+            template.only(&format!("{ANY} {own}"))?;
             return Err(template.refusal("the template does nothing", "give it `container`, `script`, `steps` or `dag`"));
         }
-        template.only(&format!("{ANY} {kind} {own} daemon"))?;
-        template.get("inputs").iter().try_for_each(|inputs| inputs.only("parameters artifacts"))?;
-        template.get("outputs").iter().try_for_each(|outputs| outputs.only("parameters artifacts"))?;
+        template.allow(&format!("{ANY} {kind} {own} {}", if template.is_true("daemon") { "" } else { "daemon" }));
+        ["inputs", "outputs"].iter().filter_map(|side| template.get(side)).for_each(|side| side.allow("parameters artifacts"));
+        let merged = self.settings.as_ref().and_then(|settings| settings.with_defaults(template));
+        let whole = At { value: merged.as_ref().unwrap_or(template.value), ..template.clone() };
         self.leave_out(
-            template,
+            &whole,
             if own.ends_with("metadata") { "annotations metrics archiveLocation metadata" } else { "annotations metrics archiveLocation" },
         );
         for artifact in template.list("inputs.artifacts") {
-            artifact.only("name path raw optional mode recurseMode archive")?;
+            artifact.allow(OF_ARTIFACT);
             self.leave_out(&artifact, "archive");
-            if let Some(raw) = artifact.get("raw").filter(|_| !scope.files.contains_key(&artifact.name())) {
-                scope.files.insert(artifact.name(), File::Raw(scope.text(&raw.need("data")?)?));
+            if has_content(&artifact) && !scope.files.contains_key(&artifact.name()) {
+                scope.files.insert(artifact.name(), artifact.pass(call::content(&artifact, &scope)));
             }
         }
+        let downloads = self.downloads(template, &mut scope);
+        let limits = template.pass(self.time_limits(&whole, &scope));
         let mut body = match kind {
             "steps" | "dag" => self.graph(template, scope.clone())?,
             "suspend" => self.suspend(template, &scope, scope.unit.new_id(name))?,
-            "http" => self.http(template, &scope, scope.unit.new_id(name))?,
-            _ => self.container(template, scope.clone(), scope.unit.new_id(name))?,
+            "http" => self.http(template, &scope, name)?,
+            "containerSet" => self.container_set(template, &scope, name)?,
+            _ => self.container(&whole, scope.clone(), scope.unit.new_id(name))?,
         };
-        let limits = self.time_limits(template, &scope, kind)?;
         if !limits.is_empty() && !is_single(template) {
             body = grouped(body, scope.unit.new_id(name));
         }
         body.steps.iter_mut().filter_map(Value::as_object_mut).for_each(|step| step.extend(limits.clone()));
-        Ok(body)
-    }
-
-    /// The fields of a step for the retries and the time limits of its template.
-    fn time_limits(&mut self, template: &At<'d>, scope: &Scope<'_>, kind: &str) -> Result<Map<String, Value>, Refusal> {
-        let mut fields = Map::new();
-        let (is_pod, strategy) =
-            (matches!(kind, "container" | "script"), self.field(template, "retryStrategy").filter(|_| kind != "suspend"));
-        let mut of_attempt = Vec::from_iter(self.field(template, "activeDeadlineSeconds").filter(|_| is_pod));
-        match self.field(template, "timeout").filter(|_| is_single(template)) {
-            // Argo counts it anew for each attempt.
-            Some(timeout) if is_pod && strategy.is_some() => of_attempt.push(timeout),
-            Some(timeout) => drop(fields.insert("timeout".to_owned(), duration(&scope.text(&timeout)?))),
-            None => {
-                drop(template.get("timeout").inspect(|at| self.note(at, "`timeout` is left out: Argo does not apply it to steps and DAGs")))
-            }
-        }
-        if let Some(at) = template.get("activeDeadlineSeconds").filter(|_| !is_pod) {
-            self.note(&at, "`activeDeadlineSeconds` is left out: Argo applies it only to pods");
-        }
-        let times = of_attempt.iter().map(|at| Ok(duration(&Text::literal(fixed(scope, at)?)))).collect::<Result<Vec<_>, Refusal>>()?;
-        let length = |time: &Value| quorus_language::parse_duration(time.as_str()?).ok().map(|time| (time.seconds, time.nanos));
-        fields.extend(times.into_iter().min_by_key(length).map(|time| ("attempt_timeout".to_owned(), time)));
-        let Some(strategy) = strategy else { return Ok(fields) };
-        if let Some(at) = strategy.get("expression") {
-            return Err(at.refusal("a retry can't have a condition", "list the types of failures that end the step in `non_retryable`"));
-        }
-        strategy.only("limit retryPolicy backoff affinity")?;
-        self.leave_out(&strategy, "affinity");
-        let attempts =
-            strategy.get("limit").map(|limit| number(scope, &limit)).transpose()?.map_or(u64::MAX, |limit| limit.saturating_add(1));
-        if attempts > ATTEMPTS_MAX {
-            self.note(&strategy, format!("a step has at most {ATTEMPTS_MAX} attempts"));
-        }
-        let mut retry = json!({"max_attempts": attempts.min(ATTEMPTS_MAX), "backoff_coefficient": 1});
-        if let Some(backoff) = strategy.get("backoff") {
-            backoff.only("duration factor cap maxDuration")?;
-            let time = |key| backoff.get(key).map(|at| fixed(scope, &at).map(|text| duration(&Text::literal(text)))).transpose();
-            retry["backoff_coefficient"] =
-                backoff.get("factor").map(|factor| number(scope, &factor)).transpose()?.unwrap_or(1).max(1).into();
-            retry["initial_interval"] = time("duration")?.unwrap_or_else(|| "1s".into());
-            retry["max_interval"] = time("cap")?.unwrap_or_else(|| "24h".into());
-            retry["jitter"] = "none".into();
-            if let Some(most) = time("maxDuration")?
-                && fields.insert("timeout".to_owned(), most).is_some()
-            {
-                return Err(backoff.refusal("a step has one `timeout`, and this template has `maxDuration`, too", "remove one of them"));
-            }
-        }
-        if strategy.get("retryPolicy").is_some_and(|policy| matches!(policy.text().as_str(), "OnError" | "OnTransientError")) {
-            retry["non_retryable"] = json!(["ExitCode", "OutOfMemory"]);
-        }
-        fields.insert("retry".to_owned(), retry);
-        Ok(fields)
+        Ok(if downloads.is_empty() {
+            body
+        } else {
+            http::after_downloads(downloads, body, scope.unit.new_id(&format!("{name}-with-files")))
+        })
     }
 
     fn suspend(&mut self, template: &At<'d>, scope: &Scope<'_>, id: String) -> Result<Body, Refusal> {
@@ -333,32 +351,6 @@ impl<'c, 'd> Converter<'c, 'd> {
         };
         Ok(Body { steps: vec![step], outputs })
     }
-
-    fn http(&mut self, template: &At<'d>, scope: &Scope<'_>, id: String) -> Result<Body, Refusal> {
-        let http = template.need("http")?;
-        http.only("url method headers body timeoutSeconds")?;
-        template.get("outputs").iter().try_for_each(|outputs| outputs.only(""))?;
-        self.note(&http, "a node of Quorus sends this request, not a pod in the namespace");
-        let mut request =
-            json!({"method": http.get("method").map(|method| fixed(scope, &method)).transpose()?.unwrap_or_else(|| "GET".to_owned())});
-        // As one expression, its values are not encoded, as in Argo.
-        let url = scope.text(&http.need("url")?)?;
-        request["url"] = if url.fixed().is_some() { url.written() } else { embedded(&url.expression()).into() };
-        for header in http.list("headers") {
-            header.only("name value")?;
-            request["headers"][header.name()] = scope.text(&header.need("value")?)?.written();
-        }
-        if let Some(body) = http.get("body") {
-            request["body"] = scope.text(&body)?.written();
-        }
-        request["allow_private"] = true.into();
-        let seconds = http.get("timeoutSeconds").map(|seconds| number(scope, &seconds)).transpose()?.unwrap_or(30);
-        let outputs = self.definitions.needs_result(template).then(|| ("result".to_owned(), format!("text(steps.{id}.output.body)")));
-        Ok(Body {
-            steps: vec![json!({"id": id, "http": request, "attempt_timeout": format!("{seconds}s")})],
-            outputs: outputs.into_iter().collect(),
-        })
-    }
 }
 
 /// The steps of a body as one group.
@@ -373,27 +365,32 @@ pub(super) fn grouped(body: Body, id: String) -> Body {
 }
 
 /// The shared template for a template of a library.
-pub(super) fn shared<'d>(definitions: &Definitions<'d>, template: &At<'d>) -> Result<Signature, Refusal> {
-    let key = definitions.key(template);
-    if let Some(known) = definitions.shared.borrow().get(&key) {
-        return known.clone().unwrap_or_else(|| Err(recursion::in_library(template)));
+pub(super) fn shared<'d>(definitions: &Definitions<'d>, template: &At<'d>) -> SharedResult {
+    if let Some(known) = definitions.shared.borrow().get(&template.key()) {
+        return known.clone().unwrap_or_else(|| Rc::new(Err(vec![*recursion::in_library(template)])));
     }
-    definitions.shared.borrow_mut().insert(key.clone(), None);
-    let name = shared_name(definitions, template);
-    let name = if template.document.kind() == "ClusterWorkflowTemplate" { format!("{CLUSTER_NAMESPACE}/{name}") } else { name };
-    let signature = Converter::new(definitions, template.document, None).template(template, name).map(|(_, signature)| signature);
-    definitions.shared.borrow_mut().insert(key, Some(signature.clone()));
-    signature
+    definitions.shared.borrow_mut().insert(template.key(), None);
+    let (document, name) = (template.document, shared_name(definitions, template));
+    let is_for_all = document.kind() == CLUSTER_KIND;
+    let result = Rc::new(document.obstacles.collect(|| {
+        let mut converter = Converter::new(definitions, document, None);
+        let (mut spec, signature) =
+            converter.template(template, if is_for_all { format!("{CLUSTER_NAMESPACE}/{name}") } else { name.clone() })?;
+        let mut metadata = json!({"name": name});
+        if is_for_all {
+            (metadata["namespace"], spec["shared_with"]) = (json!(CLUSTER_NAMESPACE), json!(["*"]));
+        } else if let Some(namespace) = document.namespace() {
+            metadata["namespace"] = namespace.into();
+        }
+        converter.result.definitions.push(json!({"api_version": API_VERSION, "kind": TEMPLATE_KIND, "metadata": metadata, "spec": spec}));
+        Ok(Shared { signature, result: converter.result })
+    }));
+    definitions.shared.borrow_mut().insert(template.key(), Some(result.clone()));
+    result
 }
 
-pub(super) fn shared_name(definitions: &Definitions<'_>, template: &At<'_>) -> String {
+fn shared_name(definitions: &Definitions<'_>, template: &At<'_>) -> String {
     format!("{}.{}", definitions.name(template.document), kebab(&template.name()))
-}
-
-/// How often the templates of a document call this one.
-pub(super) fn calls_of(template: &At<'_>) -> usize {
-    let steps = template.document.templates().into_iter().flat_map(|caller| steps_of(&caller));
-    steps.filter(|step| step.get("template").is_some_and(|name| name.text() == template.name())).count()
 }
 
 /// The schema of a parameter.

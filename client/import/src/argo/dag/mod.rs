@@ -3,22 +3,28 @@
 //! Most tasks only get `needs`. If a task can run although an earlier one has failed, that failure is handled, the tasks after it get their
 //! `depends` as an `if`, and a last step fails if Argo would fail the DAG.
 
+mod order;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+pub(super) use self::order::Positions;
+use self::order::{Order, depends, names, spaced};
 use super::{
     Refusal,
     document::At,
+    expression::BYTES_MAX,
     graph::{OF_STEP, Pace},
+    hooks,
     loops::is_loop,
     scope::Scope,
     template::Converter,
     text::{bare, quoted},
 };
 
-/// The size of the longest expression.
-const CONDITION_BYTES_MAX: usize = 4_096;
+/// The most tasks of a DAG with a computed `target`. The `if` of each one lists the later ones.
+const TARGETS_MAX: usize = 1_000;
 
 /// A task after its conversion.
 #[derive(Clone, Default)]
@@ -41,37 +47,38 @@ struct Task {
 
 impl<'d> Converter<'_, 'd> {
     pub(super) fn dag(&mut self, dag: &At<'d>, scope: &mut Scope<'_>, pace: Pace) -> Result<Vec<Value>, Refusal> {
-        dag.only("tasks target failFast")?;
+        dag.allow("tasks target failFast");
         self.needs.fail_fast.insert(dag.value["failFast"] != false);
         let target = dag.get("target").map(|target| scope.text(&target)).transpose()?.unwrap_or_default();
-        let mut ordered = in_order(dag)?;
-        if let Some(fixed) = target.fixed().filter(|fixed| !fixed.trim().is_empty()) {
-            if let Some(unknown) = fixed.split_whitespace().find(|name| ordered.iter().all(|task| task.name() != *name)) {
-                return Err(dag.need("target")?.refusal(format!("there is no task `{unknown}`"), "name tasks of this DAG"));
+        let mut order = Order::new(dag.list("tasks"))?;
+        match target.fixed() {
+            Some(fixed) if !fixed.trim().is_empty() => {
+                let unknown = |name| dag.refusal(format!("the `target` names `{name}`, which is no task"), "name tasks of this DAG");
+                order = Order::new(order.up_to(fixed.split_whitespace()).map_err(unknown)?)?;
             }
-            let all = ordered.clone();
-            ordered.retain(|task| fixed.split_whitespace().any(|name| with_later(task, &all).contains(name)));
+            None if order.tasks.len() > TARGETS_MAX => {
+                return Err(
+                    dag.refusal(format!("with a computed `target`, a DAG has at most {TARGETS_MAX} tasks"), "write the target itself")
+                );
+            }
+            _ => {}
         }
-        let omitted: BTreeMap<String, _> = ordered.iter().map(|task| (task.name(), omitted_after_failure(task, &ordered))).collect();
-        let has_conditions = ordered.iter().any(|task| depends(task).contains(['|', '!', '.']));
+        let has_conditions = order.tasks.iter().any(|task| depends(task).contains(['|', '!', '.']));
         let (mut tasks, mut steps) = (BTreeMap::<String, Task>::new(), Vec::new());
-        for at in &ordered {
-            at.only(&format!("{OF_STEP} depends dependencies"))?;
+        for (position, at) in order.tasks.iter().enumerate() {
+            at.allow(&format!("{OF_STEP} depends dependencies"));
             let (source, name, continues) = (depends(at), at.name(), at.value["continueOn"]["failed"] == true);
             if let Some(rules) = at.get("continueOn").filter(|rules| rules.is_true("error") && !continues) {
-                return Err(rules.refusal("Quorus does not tell errors from failures", "add `failed: true`"));
+                rules.refuse("Quorus does not tell errors from failures", "add `failed: true`");
             }
-            let later = with_later(at, &ordered);
-            let is_watched = !continues && later.len() > omitted[&name].len() + 1;
-            // The outputs of a task that may fail are there for the tasks that its failure leaves out.
-            let mut own = scope.clone();
-            own.called.iter_mut().for_each(|(earlier, called)| called.may_fail &= !omitted[earlier].contains(&name));
-            let mut converted = self.step(at, &mut own, pace, is_watched)?;
-            scope.called.extend(own.called.remove_entry(&name));
+            let is_watched = !continues && order.outlived.contains(position);
+            scope.not_failed = order.omitted_by[position].clone();
+            let mut converted = self.step(at, scope, pace, is_watched);
+            scope.not_failed = Default::default();
             let after: BTreeSet<String> = names(&source).map(str::to_owned).collect();
             let is_plain = !source.contains(['|', '!', '.']) && after.iter().all(|name| !tasks[name].is_special);
             // Only `if` needs it, so a DAG of plain tasks can have any size.
-            let is_reached = if has_conditions { reached(&source, &tasks, at)? } else { String::new() };
+            let is_reached = if has_conditions { at.pass(reached(&source, &tasks, at)) } else { String::new() };
             if !after.is_empty() {
                 converted[0]["needs"] = after.iter().flat_map(|name| tasks[name].ends.clone()).collect();
             }
@@ -79,7 +86,7 @@ impl<'d> Converter<'_, 'd> {
                 (Some(_), true) => None,
                 (Some(_), false) => Some(is_reached.clone()),
                 (None, true) => {
-                    let later: Vec<String> = later.iter().map(|name| quoted(name)).collect();
+                    let later: Vec<String> = order.with_later(position).map(quoted).collect();
                     Some(format!("{0} == '' || {0}.split(' ').exists(name, name in [{1}])", target.expression(), later.join(", ")))
                 }
                 (None, false) => {
@@ -89,14 +96,15 @@ impl<'d> Converter<'_, 'd> {
             if let Some(condition) = condition {
                 converted[0]["if"] =
                     converted[0]["if"].as_str().map_or(condition.clone(), |when| format!("({condition}) && ({when})")).into();
-                scope.called.entry(name.clone()).and_modify(|called| called.may_be_skipped = true);
+                scope.change(&name, |called| called.may_be_skipped = true);
             }
             if !is_plain {
                 converted[0]["run_on"] = "always".into();
             }
+            hooks::begin_together(&mut converted);
             let ends: Vec<String> = converted.iter().filter_map(|step| Some(step["id"].as_str()?.to_owned())).collect();
             let ends_in_failure = ends_in_failure(&ends[0], is_watched, after.iter().map(|name| &tasks[name]));
-            if is_reached.len().max(ends_in_failure.as_ref().map_or(0, String::len)) > CONDITION_BYTES_MAX {
+            if is_reached.len().max(ends_in_failure.as_ref().map_or(0, String::len)) > BYTES_MAX {
                 return Err(
                     at.refusal("the conditions before this task are too long for an expression", "move a part of the DAG into a template")
                 );
@@ -115,7 +123,8 @@ impl<'d> Converter<'_, 'd> {
             steps.extend(converted);
         }
         // In Argo, a failure that a `depends` allows still fails the DAG if no task ran after it.
-        let last = tasks.iter().filter(|(name, _)| tasks.values().all(|other| !other.after.contains(name)));
+        let needed: BTreeSet<&String> = tasks.values().flat_map(|task| &task.after).collect();
+        let last = tasks.iter().filter(|(name, _)| !needed.contains(name));
         let unanswered: Vec<&str> = last.clone().filter_map(|(_, task)| task.ends_in_failure.as_deref()).collect();
         if !unanswered.is_empty() {
             let needs: Vec<&String> = last.flat_map(|(_, task)| &task.ends).collect();
@@ -126,98 +135,6 @@ impl<'d> Converter<'_, 'd> {
         }
         Ok(steps)
     }
-}
-
-/// The tasks of a DAG, each after those that it depends on.
-fn in_order<'d>(dag: &At<'d>) -> Result<Vec<At<'d>>, Refusal> {
-    let (mut waiting, mut ordered, mut done) = (dag.list("tasks"), Vec::new(), BTreeSet::new());
-    while !waiting.is_empty() {
-        let Some(next) = waiting.iter().position(|task| names(&depends(task)).all(|name| done.contains(name))) else {
-            return Err(waiting[0].refusal("the task depends on itself, or on a task that does not exist", "correct its dependencies"));
-        };
-        let task = waiting.remove(next);
-        if !done.insert(task.name()) {
-            return Err(task.refusal("another task has the same name", "rename one of them"));
-        }
-        ordered.push(task);
-    }
-    Ok(ordered)
-}
-
-/// The names of a task and of all that depend on it, directly or through others.
-fn with_later(task: &At<'_>, ordered: &[At<'_>]) -> BTreeSet<String> {
-    let mut found = BTreeSet::from([task.name()]);
-    for other in ordered {
-        if names(&depends(other)).any(|name| found.contains(name)) {
-            found.insert(other.name());
-        }
-    }
-    found
-}
-
-/// The names of the tasks that surely don't run if this one fails.
-fn omitted_after_failure(failed: &At<'_>, ordered: &[At<'_>]) -> BTreeSet<String> {
-    let (mut omitted, own) = (BTreeSet::new(), failed.name());
-    for task in ordered {
-        let known = |term: &str| match term.split_once('.').unwrap_or((term, "")) {
-            (name, "") if name == own => Some(failed.value["continueOn"]["failed"] == true),
-            (name, "Failed" | "Errored") if name == own => None,
-            (name, _) if name == own => Some(false),
-            (name, end) => omitted.contains(name).then_some(end == "Omitted"),
-        };
-        if truth(&spaced(&depends(task)), known) == Some(false) {
-            omitted.insert(task.name());
-        }
-    }
-    omitted
-}
-
-/// The value of a `depends` of which only some terms are known. `None` if it depends on the others.
-fn truth(spaced: &str, known: impl Fn(&str) -> Option<bool>) -> Option<bool> {
-    /// With false as -1, unknown as 0 and true as 1, "and" is the least value, and "or" the greatest.
-    #[derive(Clone, Copy)]
-    struct Level {
-        any: i8,
-        all: i8,
-        sign: i8,
-    }
-    const EMPTY: Level = Level { any: -1, all: 1, sign: 1 };
-    let (mut level, mut outer) = (EMPTY, Vec::new());
-    for token in spaced.split_whitespace() {
-        match token {
-            "&&" => {}
-            "||" => level = Level { any: level.any.max(level.all), ..EMPTY },
-            "!" => level.sign = -level.sign,
-            "(" => outer.push(std::mem::replace(&mut level, EMPTY)),
-            _ => {
-                let value = match token {
-                    ")" => level.any.max(std::mem::replace(&mut level, outer.pop()?).all),
-                    term => known(term).map_or(0, |holds| if holds { 1 } else { -1 }),
-                };
-                (level.all, level.sign) = (level.all.min(level.sign * value), 1);
-            }
-        }
-    }
-    Some(level.any.max(level.all)).filter(|value| *value != 0).map(|value| value > 0)
-}
-
-/// The `depends` of a task, or its `dependencies` in that form.
-fn depends(task: &At<'_>) -> String {
-    task.get("depends")
-        .map_or_else(|| task.list("dependencies").iter().map(At::text).collect::<Vec<_>>().join(" && "), |depends| depends.text())
-}
-
-/// A `depends` with a space around each operator.
-fn spaced(source: &str) -> String {
-    let spaced =
-        ["&&", "||", "!", "(", ")"].iter().fold(source.to_owned(), |text, operator| text.replace(operator, &format!(" {operator} ")));
-    spaced.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-fn names(source: &str) -> impl Iterator<Item = &str> {
-    source
-        .split(|c: char| c.is_whitespace() || "&|!()".contains(c))
-        .filter_map(|term| term.split('.').next().filter(|name| !name.is_empty()))
 }
 
 /// A `depends` in CEL.
@@ -247,7 +164,15 @@ fn reached(source: &str, tasks: &BTreeMap<String, Task>, at: &At<'_>) -> Result<
             }
         })
     };
-    let terms = spaced(source).split_whitespace().map(term).collect::<Result<Vec<_>, _>>()?;
+    let (mut terms, mut bytes) = (Vec::new(), 0);
+    for token in spaced(source).split_whitespace() {
+        terms.push(term(token)?);
+        bytes += terms.last().map_or(0, String::len);
+        // The caller refuses a result of this size.
+        if bytes > 2 * BYTES_MAX {
+            break;
+        }
+    }
     let is_negated = |index: usize| index > 0 && terms[index - 1] == "!";
     let simple =
         terms.iter().enumerate().map(|(index, term)| if is_negated(index) || term.contains(['|', '&']) { term } else { bare(term) });

@@ -1,8 +1,15 @@
 //! Tests the import of Argo's definitions: each keeps its meaning, or is refused at its line.
 
+mod expressions;
+mod libraries;
+mod pods;
+mod results;
+mod sizes;
+mod workflows;
+
 use serde_json::{Value, json};
 
-use crate::argo::{Converted, Outcome, import};
+use crate::argo::{Converted, Imported, Outcome, import};
 
 /// A template that the tests call.
 const SAY: &str =
@@ -19,15 +26,43 @@ fn workflow(fields: &str, main: &str) -> String {
     document("Workflow", "w", &format!("{fields}\ntemplates:\n- {{name: main, {main}}}\n- {SAY}\n- {MAKE}\nentrypoint: main"))
 }
 
+fn imported(text: &str) -> Vec<Imported> {
+    import(&[("argo.yaml", text)])
+}
+
 fn outcomes(text: &str) -> Vec<Outcome> {
-    import(&[("argo.yaml", text)]).into_iter().map(|one| one.outcome).collect()
+    imported(text).into_iter().map(|one| one.outcome).collect()
+}
+
+/// The messages of the obstacles of the last document.
+fn obstacles(text: &str) -> Vec<String> {
+    imported(text).pop().unwrap().obstacles.into_iter().map(|obstacle| obstacle.message).collect()
+}
+
+#[track_caller]
+fn assert_refused(text: &str, reason: &str) {
+    let found = obstacles(text);
+    assert!(found.iter().any(|message| message.contains(reason)), "{found:?} lacks: {reason}");
+}
+
+fn has_note(result: &Converted, words: &str) -> bool {
+    result.notes.iter().any(|note| note.message.contains(words))
+}
+
+/// The value of a text with `${...}`. `roots` has the values that its expressions read.
+#[track_caller]
+fn evaluated(written: &Value, roots: &Value) -> Value {
+    let (names, values): (Vec<&str>, Vec<_>) =
+        roots.as_object().unwrap().iter().map(|(name, value)| (&**name, value.clone().into())).unzip();
+    let template = quorus_engine::FormulaTemplate::compile(written, &names).unwrap();
+    template.render(&values).unwrap_or_else(|error| panic!("{written}: {error:?}"))
 }
 
 /// The result of the last document.
 #[track_caller]
 fn converted(text: &str) -> Converted {
-    match outcomes(text).pop().unwrap() {
-        Outcome::Converted(converted) => converted,
+    match imported(text).pop().unwrap() {
+        Imported { outcome: Outcome::Converted(converted), obstacles, .. } if obstacles.is_empty() => converted,
         other => panic!("{other:?}"),
     }
 }
@@ -62,7 +97,7 @@ fn lists_of_steps_become_needs_and_a_template_with_several_callers_stays_one() {
     let main =
         format!("steps: [[{{name: one, template: say, {word}}}, {{name: two, template: say}}], [{{name: Last-One, template: make}}]]");
     let spec = spec(&workflow("arguments: {parameters: [{name: first-name, value: 7}]}", &main));
-    assert_eq!(spec["input_schema"], json!({"properties": {"first_name": {"default": "7", "type": "string"}}}));
+    assert_eq!(spec["input_schema"]["properties"], json!({"first_name": {"default": "7", "type": "string"}}));
     assert_eq!(spec["steps"][0], json!({"id": "one", "use": "say", "with": {"word": "${input.first_name}"}}));
     assert_eq!(spec["steps"][1], json!({"id": "two", "use": "say"}));
     assert_eq!((&spec["steps"][2]["id"], &spec["steps"][2]["needs"]), (&json!("last_one"), &json!(["one", "two"])));
@@ -222,7 +257,15 @@ fn a_cron_workflow_gets_a_schedule_for_each_pattern() {
 fn what_is_left_out_is_noted_at_its_line() {
     let notes = converted(&workflow("podGC: {strategy: OnPodSuccess}", "metrics: {prometheus: []}, container: {image: i}")).notes;
     let said: Vec<_> = notes.iter().map(|note| (note.line, note.message.split(':').next().unwrap())).collect();
-    assert_eq!(said, [(6, "`podGC` is left out"), (8, "`metrics` is left out")]);
+    assert_eq!(
+        said,
+        [
+            (6, "`podGC` is left out"),
+            (8, "`metrics` is left out"),
+            (9, "the template `say` is left out"),
+            (10, "the template `make` is left out")
+        ]
+    );
 }
 
 #[test]
@@ -240,28 +283,27 @@ fn a_list_from_kubectl_is_read_and_its_empty_fields_make_no_notes_or_profiles() 
 #[test]
 fn what_can_not_be_kept_is_refused_with_its_line_and_a_hint() {
     let read = "arguments: {parameters: [{name: word, value: '{{steps.m.outputs.parameters.id}}'}]}";
-    let after_failure =
-        format!("steps: [[{{name: m, template: make, continueOn: {{failed: true}}}}], [{{name: r, template: say, {read}}}]]");
-    let in_handler = format!("steps: [[{{name: m, template: make, hooks: {{exit: {{template: say, {read}}}}}}}]]");
+    let after_failure = format!(
+        "steps: [[{{name: m, template: make, withItems: [1], continueOn: {{failed: true}}}}], [{{name: r, template: say, {read}}}]]"
+    );
     for (main, reason) in [
         ("container: {image: i, tty: true}", "`tty` can't be converted"),
         ("container: {image: i}, novelty: 1", "`novelty` can't be converted"),
-        ("volumes: [], containerSet: {containers: []}", "`containerSet` can't be converted"),
+        ("containerSet: {volumeMounts: [{name: v}], containers: []}", "share files or the network"),
         ("daemon: true, container: {image: i}", "can't be converted"),
         ("container: {image: i, command: [sh, -c, 'echo $ARGO_NODE_ID']}", "Argo sets `ARGO_NODE_ID`"),
         ("resource: {action: create}", "`resource` can't be converted"),
         ("container: {image: '{{workflow.parameters.typo}}'}", "has no value"),
-        ("container: {image: '{{=sprig.trim(workflow.name)}}'}", "`sprig.trim` in this expression"),
+        ("container: {image: '{{=sprig.randAlpha(5)}}'}", "`sprig.randAlpha` in this expression"),
         ("nodeSelector: {run: '{{workflow.name}}'}, container: {image: i}", "can't be computed"),
         ("podSpecPatch: 'hostname: {{workflow.name}}', container: {image: i}", "can't be computed"),
-        ("retryStrategy: {expression: 'true'}, container: {image: i}", "can't have a condition"),
+        ("retryStrategy: {expression: 'asInt(lastRetry.duration) < 9'}, container: {image: i}", "lastRetry.duration"),
         ("outputs: {artifacts: [{name: a, path: /a}]}, container: {image: i}", "entry point of the image"),
         ("steps: [[{name: a, templateRef: {name: absent, template: say}}]]", "is not among the files"),
         ("dag: {tasks: [{name: a, template: say, depends: a}]}", "depends on itself"),
         ("dag: {tasks: [{name: a, template: say}, {name: b, template: say, depends: a.Errored}]}", "errors from failures"),
         ("steps: [[{name: a, template: main, when: '{{workflow.name}} == a'}]]", "their own names"),
         (&after_failure, "may have failed"),
-        (&in_handler, "may have failed"),
     ] {
         let Outcome::Refused(why) = outcomes(&workflow("", main)).remove(0) else { panic!("converted: {main}") };
         assert!(why.message.contains(reason) && !why.hint.is_empty(), "{main}: {why:?}");
@@ -280,12 +322,14 @@ fn no_value_of_the_wrong_type_causes_a_panic() {
     let pod = json!({
         "name": "pod", "metadata": {"labels": {"a": "b"}}, "retryStrategy": {"limit": 1, "backoff": {"duration": "1"}},
         "podSpecPatch": "containers: [{name: main, env: [{name: A, value: b}]}]", "inputs": {"parameters": [{"name": "p", "default": ""}]},
-        "sidecars": [{"name": "s", "mirrorVolumeMounts": true}],
+        "sidecars": [{"name": "s", "mirrorVolumeMounts": true}], "tolerations": [{"key": "k"}],
         "container": {"image": "i", "command": ["sh"], "volumeMounts": mounts, "resources": {"limits": {"gpu": 1}, "claims": [{"name": "c"}]}},
     });
     let arguments = json!({"parameters": [{"name": "p", "value": "{{item}}"}]});
     let tasks = json!([{"name": "a", "template": "pod", "withItems": [1], "arguments": arguments}, {"name": "b", "template": "pod", "depends": "a.Failed"}]);
-    let spec = json!({"entrypoint": "main", "volumes": [{"name": "v"}], "podMetadata": {}, "podSpecPatch": "{}", "templates": [{"name": "main", "dag": {"tasks": tasks}}, pod]});
+    let defaults = json!({"tolerations": [{"key": "k"}], "container": {"env": [{"name": "B", "value": "{{pod.name}}"}]}});
+    let hooks = json!({"failed": {"template": "pod", "expression": "workflow.status == 'Failed'"}});
+    let spec = json!({"entrypoint": "main", "volumes": [{"name": "v"}], "podMetadata": {}, "podSpecPatch": "{}", "templateDefaults": defaults, "hooks": hooks, "templates": [{"name": "main", "dag": {"tasks": tasks}}, pod]});
     let whole = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Workflow", "metadata": {"name": "w"}, "spec": spec});
     converted(&whole.to_string());
     let mut all = Vec::new();

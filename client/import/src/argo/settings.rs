@@ -1,0 +1,100 @@
+//! What a workflow sets for all its templates.
+
+use std::collections::BTreeSet;
+
+use quorus_pods::patch;
+use serde_json::{Map, Value};
+
+use super::{
+    Refusal,
+    definitions::Definitions,
+    document::{At, Document},
+    pod,
+    scope::MOUNT,
+    template::{Signature, is_pod, is_single},
+};
+
+/// The specification of a workflow, and behind it that of the WorkflowTemplate which it names.
+#[derive(Clone)]
+pub(super) struct Settings<'d>(pub(super) Vec<At<'d>>);
+
+impl<'d> Settings<'d> {
+    pub(super) fn new(definitions: &Definitions<'d>, document: &'d Document) -> Result<Self, Refusal> {
+        let own = document.spec()?;
+        let referenced = own.get("workflowTemplateRef").map(|reference| definitions.library(&reference)?.spec()).transpose()?;
+        Ok(Self([own].into_iter().chain(referenced).collect()))
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<At<'d>> {
+        self.0.iter().find_map(|spec| spec.get(key))
+    }
+
+    /// The arguments of a kind.
+    pub(super) fn arguments(&self, kind: &str) -> Vec<At<'d>> {
+        self.named(&format!("arguments.{kind}"))
+    }
+
+    /// The elements of a list in both specifications. Of two with the same name, the first counts.
+    pub(super) fn named(&self, path: &str) -> Vec<At<'d>> {
+        let mut names = BTreeSet::new();
+        self.0.iter().flat_map(|spec| spec.list(path)).filter(|element| names.insert(element.name())).collect()
+    }
+
+    /// The template that a field of the workflow names.
+    pub(super) fn template(&self, name: &At<'d>) -> Result<At<'d>, Refusal> {
+        self.0.last().map_or(name.document, |spec| spec.document).template(name)
+    }
+
+    /// True if a shared template does in this workflow what it does in Argo.
+    pub(super) fn can_use(&self, definitions: &Definitions<'_>, shared: &Signature) -> bool {
+        let has_volume = |mount: &str| {
+            let mount = definitions.mounts.borrow().value(mount);
+            self.named("volumes").iter().any(|volume| volume.value["name"] == mount["name"])
+        };
+        let for_all = ["templateDefaults", "retryStrategy", "parallelism", "podSpecPatch"];
+        for_all.into_iter().chain(shared.needs.pod_fields.iter().map(String::as_str)).all(|key| self.get(key).is_none())
+            && shared.globals.iter().filter_map(|global| global.strip_prefix(MOUNT)).all(has_volume)
+    }
+
+    /// Refuses the fields of `templateDefaults` that are not converted.
+    pub(super) fn check_defaults(&self) {
+        let Some(defaults) = self.get("templateDefaults") else { return };
+        defaults.allow(&format!("name inputs outputs retryStrategy timeout activeDeadlineSeconds container script {}", pod::OF_TEMPLATE));
+        // An export has them as empty mappings.
+        ["inputs", "outputs"].iter().filter_map(|side| defaults.get(side)).for_each(|side| side.allow(""));
+    }
+
+    /// A template after Argo has added the `templateDefaults` and the `retryStrategy` of the workflow. `None` if there are none for it.
+    pub(super) fn with_defaults(&self, template: &At<'_>) -> Option<Value> {
+        let applies = |key: &str| match key {
+            "retryStrategy" => true,
+            "timeout" => is_single(template),
+            "container" | "script" => template.get(key).is_some(),
+            _ => is_pod(template) && pod::OF_TEMPLATE.split_whitespace().chain(["activeDeadlineSeconds"]).any(|known| known == key),
+        };
+        let all = self.get("templateDefaults").and_then(|defaults| defaults.value.as_object());
+        let mut defaults: Map<String, Value> =
+            all.into_iter().flatten().filter(|(key, _)| applies(key)).map(|(key, value)| (key.clone(), value.clone())).collect();
+        if let Some(strategy) = self.get("retryStrategy").filter(|_| template.get("retryStrategy").is_none()) {
+            defaults.entry("retryStrategy").or_insert_with(|| strategy.value.clone());
+        }
+        if defaults.is_empty() {
+            return None;
+        }
+        let mut own = template.value.clone();
+        // Argo merges these lists, too, whereas a patch of a pod replaces them.
+        for (list, key) in [("tolerations", "key"), ("sidecars", "name")] {
+            let (Some(Value::Array(base)), Some(Value::Array(entries))) = (defaults.get_mut(list), own.get_mut(list)) else { continue };
+            for entry in std::mem::take(entries) {
+                match base.iter_mut().find(|known| known[key] == entry[key]) {
+                    Some(known) => patch(known, entry),
+                    None => base.push(entry),
+                }
+            }
+            std::mem::swap(base, entries);
+        }
+        let mut whole = Value::Object(defaults);
+        patch(&mut whole, own);
+        Some(whole)
+    }
+}
