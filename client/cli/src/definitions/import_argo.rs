@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorus_import::argo::{Imported, Outcome, files, import};
+use quorus_import::argo::{Imported, Outcome, files, import, render_obstacle};
 use quorus_language::{Diagnostic, render};
 use quorus_proto::v1::Problem;
 use quorus_sdk::exit_code;
@@ -110,7 +110,10 @@ fn report(imported: &[Imported], sources: &[Source], globals: &Globals) {
         let about = if one.kind.is_empty() { String::new() } else { format!("{} `{}`: ", one.kind, one.name) };
         for why in &one.obstacles {
             let text = sources.iter().find(|source| source.name == why.source).map_or("", |source| &source.text);
-            term::note(&format!("{}\n\n", Diagnostic { message: format!("{about}{}", why.message), ..why.clone() }.render(text, true)));
+            term::note(&format!(
+                "{}\n\n",
+                render_obstacle(&Diagnostic { message: format!("{about}{}", why.message), ..why.clone() }, text)
+            ));
         }
     }
 }

@@ -31,7 +31,7 @@ impl<'d> Converter<'_, 'd> {
         // If a `when` that does not read the item is false, the items need not be a list.
         let for_all = step.get("when").and_then(|when| when.document.obstacles.collect(|| expression::when(&when, scope)).ok());
         let computed = items.as_str().and_then(|items| items.strip_prefix("${")?.strip_suffix('}'));
-        let guarded = for_all.zip(computed).map(|(when, list)| format!("${{{} ? ({list}) : []}}", bare(&when)));
+        let guarded = for_all.zip(computed).map(|(when, list)| format!("${{({}) ? ({list}) : []}}", bare(&when)));
         let when = step.get("when").filter(|_| guarded.is_none());
         items = guarded.map_or(items, Value::from);
         let is_one_by_one = pace.stops_at_failure && pace.width == Some(1);

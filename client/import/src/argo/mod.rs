@@ -43,8 +43,8 @@ use std::{collections::BTreeMap, path::PathBuf};
 use quorus_language::{Diagnostic, value_to_yaml};
 use serde_json::Value;
 
-pub use self::finish::files;
 use self::{definitions::Definitions, document::Document, obstacles::Obstacles};
+pub use self::{finish::files, obstacles::render_obstacle};
 
 /// Why something is not converted.
 type Refusal = Box<Diagnostic>;

@@ -5,7 +5,7 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use quorus_language::Diagnostic;
+use quorus_language::{Diagnostic, Span};
 
 use super::Refusal;
 
@@ -58,7 +58,19 @@ pub(super) fn needs_workflow(obstacle: &Diagnostic) -> bool {
     [NO_VOLUME, NEEDS_WORKFLOW].contains(&obstacle.code.as_str())
 }
 
-/// An obstacle as people see it.
+/// Like [`Diagnostic::render`] with colours. That reads the whole text, which takes long for each obstacle in a large export.
+pub fn render_obstacle(obstacle: &Diagnostic, text: &str) -> String {
+    let Span { start, end } = obstacle.span;
+    let (Some(before), Some(after), None) = (text.get(..start), text.get(end..), &obstacle.related) else {
+        return obstacle.render(text, true);
+    };
+    let (first, last) = (before.rfind('\n').map_or(0, |at| at + 1), end + after.find('\n').unwrap_or(after.len()));
+    let empty_lines = obstacle.line.saturating_sub(1) as usize;
+    let span = Span::new(empty_lines + start - first, empty_lines + end - first);
+    Diagnostic { span, ..obstacle.clone() }.render(&("\n".repeat(empty_lines) + &text[first..last]), true)
+}
+
+/// An obstacle with the code that people see.
 pub(super) fn shown(obstacle: Diagnostic) -> Diagnostic {
     if obstacle.code == NEEDS_WORKFLOW { *with_code(&obstacle, NOT_CONVERTED) } else { obstacle }
 }

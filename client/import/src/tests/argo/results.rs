@@ -7,7 +7,7 @@ use quorus_language::{
 use serde_json::json;
 
 use super::{SAY, converted, document, imported, workflow};
-use crate::argo::{Outcome, files};
+use crate::argo::{Outcome, files, render_obstacle};
 
 #[test]
 fn a_script_stays_a_block_whatever_its_lines_have() {
@@ -49,4 +49,11 @@ fn lost_comments_are_noted_in_the_definition_that_has_them() {
     assert_eq!([notes(0), notes(1), notes(2)], [vec!["1-2, 9, 16"], vec![], vec!["28"]]);
     let header = "# Converted from the WorkflowTemplate in argo.yaml.\n# Line 1: the comments in these lines are left out: 1-2, 9, 16\n";
     assert!(files(&all)[std::path::Path::new("definitions/a.yaml")].starts_with(header));
+}
+
+#[test]
+fn an_obstacle_is_shown_with_its_line() {
+    let text = workflow("", "container: {image: é, tty: true}");
+    let obstacle = imported(&text).remove(0).obstacles.remove(0);
+    assert_eq!(render_obstacle(&obstacle, &text), obstacle.render(&text, true));
 }

@@ -72,6 +72,8 @@ fn a_loop_whose_condition_is_false_needs_no_list() {
     let items = each("{{workflow.parameters.go}}")["in"].take();
     assert_eq!(evaluated(&items, &json!({"input": {"go": "no", "hosts": ""}})), json!([]));
     assert_eq!(evaluated(&items, &json!({"input": {"go": "yes", "hosts": "[1]"}})), json!([1]));
+    let step = "{name: a, template: say, when: '{{= 1 < 2 ? true : false }}', withSequence: {count: 1}}";
+    assert_eq!(evaluated(&steps(&format!("steps: [[{step}]]"))[0]["for_each"]["in"], &json!({})), json!(["0"]));
     assert_eq!(each("{{item}}")["steps"][0]["if"], "text(item) == 'yes'");
 }
 
