@@ -5,9 +5,11 @@
 
 mod api;
 mod claims;
+mod events;
 mod manifest;
 mod stamped;
 mod status;
+mod template;
 mod transfer;
 mod upkeep;
 
@@ -22,14 +24,16 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-pub use manifest::PodTemplate;
+pub(super) use events::Events;
+pub use template::PodTemplate;
+pub(super) use template::read_yaml;
 pub use transfer::Transfer;
 
 use super::{
     Extras, Settings,
     attempt::Attempt,
     folder::Folder,
-    job::{Job, TOKEN_LABEL},
+    job::{Job, TOKEN_LABEL, refused},
     phase::{Found, Phase, Trouble},
     profiles::Profile,
     volumes::{RUN_LABEL, RunVolumes},
@@ -40,14 +44,16 @@ use crate::{
 };
 use api::{Api, Refusal};
 use claims::{CLAIM_ANNOTATION, Known};
-use manifest::{Common, KEEP, STEP, STORE};
+use manifest::{Common, KEEP, STORE};
 use stamped::Stamped;
+use template::STEP;
 use transfer::Transferred;
 
 /// Filters of logs name this target.
 const LOG: &str = "quorus_client::executors::container::pods";
 
 const PODS: &str = "pods";
+const EVENTS: &str = "events";
 const VOLUMES: &str = "persistentvolumeclaims";
 /// What a worker does in the namespace of its pods.
 const RIGHTS: [(&str, &str); 7] =
@@ -94,6 +100,7 @@ pub(super) struct Pods {
     common: Common,
     orphan_timeout: Duration,
     may_watch: bool,
+    may_list_events: bool,
     /// Name and token of the pods that attempts of this worker have.
     claimed: Mutex<BTreeSet<(String, u64)>>,
     known: Mutex<Known>,
@@ -137,6 +144,10 @@ impl Pods {
         if !may_watch {
             info!(target: LOG, "the worker may not watch pods, so it lists them every second; the verb `watch` in its Role saves that");
         }
+        let may_list_events = may("list", EVENTS).await?;
+        if !may_list_events {
+            info!(target: LOG, "the worker may not list events, so it can't always say why a pod does not start; add that to its Role");
+        }
         let common = Common {
             template: own.template,
             files_image: own.files_image,
@@ -144,7 +155,15 @@ impl Pods {
             volumes: extras.volumes.clone(),
             has_sidecars: api.minor_version().await.is_some_and(|minor| minor >= SIDECARS_SINCE),
         };
-        let pods = Self { api, common, orphan_timeout: own.orphan_timeout, may_watch, claimed: Mutex::default(), known: Mutex::default() };
+        let pods = Self {
+            api,
+            common,
+            orphan_timeout: own.orphan_timeout,
+            may_watch,
+            may_list_events,
+            claimed: Mutex::default(),
+            known: Mutex::default(),
+        };
         pods.check_sample(settings, &[], "`--template`").await?;
         for (name, profile) in extras.profiles.for_pods() {
             pods.check_sample(settings, std::slice::from_ref(profile), &format!("the profile `{name}`")).await?;
@@ -157,8 +176,17 @@ impl Pods {
         let outputs = settings.storage.iter().map(|_| "sample".to_owned()).collect();
         let (name, image, files) = ("quorus-sample".to_owned(), "sample".to_owned(), Files { outputs, ..Files::default() });
         let (cpu, memory) = (settings.rules.cpu_max, settings.rules.memory_max);
-        let job = Job { name, image, has_folder: !files.is_empty(), files, cpu, memory, ..Job::default() };
-        match self.api.create("pods?dryRun=All&fieldValidation=Strict", &self.common.pod(&job, profiles, "quorus-sample", "")).await {
+        let mut job = Job { name, image, has_folder: !files.is_empty(), files, cpu, memory, ..Job::default() };
+        let template = match self.common.template_with(profiles) {
+            Ok(template) => template,
+            // Steps with other profiles can run, and so can those with a second profile that allows more values.
+            Err(conflict) => {
+                warn!(target: LOG, error = %conflict, source, "a profile does not fit `--template`, so a step with it alone will fail");
+                return Ok(());
+            }
+        };
+        template.lower_defaults(&mut job);
+        match self.api.create("pods?dryRun=All&fieldValidation=Strict", &self.common.pod(&job, &template, "quorus-sample", "")).await {
             Ok(_) => Ok(()),
             Err(Refusal { code: Refusal::NOT_FOUND, message }) => Err(format!("Kubernetes would refuse the worker's pods: {message}")),
             Err(refusal) if status::is_mistake(&refusal) => {
@@ -170,6 +198,21 @@ impl Pods {
                 Ok(())
             }
         }
+    }
+
+    /// Gives a job the resources of the template and of its profiles, where it only has the worker's maximum.
+    pub(super) fn lower_defaults(&self, job: &mut Job, profiles: &[Profile]) -> Result<(), TaskError> {
+        self.template_for(job, profiles).map(|template| template.lower_defaults(job))
+    }
+
+    fn template_for(&self, job: &Job, profiles: &[Profile]) -> Result<PodTemplate, TaskError> {
+        self.common.template_with(profiles).map_err(|conflict| {
+            let names = job.profiles.join(", ");
+            refused(
+                "ProfileNotAllowed",
+                format!("the step's profiles ({names}) and the worker's `--template` don't fit together: {conflict}"),
+            )
+        })
     }
 
     /// Asks the server.
@@ -184,6 +227,13 @@ impl Pods {
             Some(found) if found.token == job.token && !matches!(found.phase, Phase::Ended(_)) => Ok(Some(found)),
             _ => self.find(job).await,
         }
+    }
+
+    /// The list of a pod's events. Null if the worker may not read them, or if the pod has no machine: then its status has the cause.
+    pub(super) async fn events(&self, found: &Found) -> Result<Value, String> {
+        let Some((uid, _)) = found.secret.as_ref().filter(|_| self.may_list_events && found.has_machine) else { return Ok(Value::Null) };
+        let list = self.api.get(&format!("{EVENTS}?fieldSelector=involvedObject.uid%3D{uid}")).await;
+        list.map(Option::unwrap_or_default).map_err(|refusal| refusal.message)
     }
 
     fn found(&self, job: &Job, pod: &Value) -> Found {
@@ -209,7 +259,7 @@ impl Pods {
         }
         // The Secret of an earlier pod may not be deleted yet.
         let secret = format!("{}-{:08x}", job.name, rand::random::<u32>());
-        let pod = self.common.pod(job, &attempt.profiles, &secret, &self.new_claim());
+        let pod = self.common.pod(job, &self.template_for(job, &attempt.profiles)?, &secret, &self.new_claim());
         let pod = self.api.create(PODS, &pod).await.map_err(status::trouble)?;
         self.adopt(attempt, &self.found(job, &pod)).await
     }
