@@ -25,7 +25,7 @@ pub use quantity::quantity;
 ///
 /// They are [merged](merge()) in their order, with two exceptions:
 /// - The settings of `containers` with the same name are merged, too.
-/// - The pod may only run where the template and each profile allow it. Profiles that name values of the same key allow both.
+/// - The pod may only run where the node affinity of the template and of each profile allow it. Profiles that name values of the same key allow both.
 pub fn combine(template: &Value, profiles: &[&Value]) -> Result<Value, Conflict> {
     let (mut pod, mut containers) = (Value::Object(serde_json::Map::new()), Vec::<Value>::new());
     for mut layer in std::iter::once(template).chain(profiles.iter().copied()).cloned() {

@@ -20,15 +20,6 @@ const TERMS_MAX: usize = 256;
 /// Why a template and profiles can't be combined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// A profile has another value than the template, for `nodeName` or for a label in `nodeSelector`.
-    Replaced {
-        /// Such as `nodeSelector.pool`.
-        field: String,
-        /// The value of the template, as JSON.
-        template: String,
-        /// The value of the profile, as JSON.
-        profile: String,
-    },
     /// No value of this label or field meets all requirements.
     NoMachine(String),
     /// The node affinity would have too many terms.
@@ -38,11 +29,6 @@ pub enum Conflict {
 impl fmt::Display for Conflict {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Replaced { field, template, profile } => write!(
-                out,
-                "`{field}` is {profile} in a profile, but {template} in the template, which always holds; \
-                 remove one of them, or let the template allow both in its node affinity"
-            ),
             Self::NoMachine(key) => {
                 write!(out, "no value of `{key}` is allowed by the template and all profiles; leave a profile out, or allow more values")
             }
@@ -63,7 +49,6 @@ pub(crate) fn restrict(pod: &mut Value, template: &Value, profiles: &[&Value]) -
     if profiles.is_empty() {
         return Ok(());
     }
-    check_kept(&template["spec"], &pod["spec"])?;
     let of_profiles = profiles.iter().try_fold(Vec::new(), |all, profile| product(&all, terms(profile), either_value))?;
     let all = product(terms(template), &of_profiles, |first, second| vec![both(first, second)])?;
     let unmet: Option<Vec<_>> = all.iter().map(|term| unmet_key(term, &pod["spec"]["nodeSelector"])).collect();
@@ -74,16 +59,6 @@ pub(crate) fn restrict(pod: &mut Value, template: &Value, profiles: &[&Value]) -
         *joined = all;
     }
     Ok(())
-}
-
-fn check_kept(template: &Value, merged: &Value) -> Result<(), Conflict> {
-    let labels = template["nodeSelector"].as_object().into_iter().flatten();
-    let labels = labels.map(|(label, value)| (format!("nodeSelector.{label}"), value, &merged["nodeSelector"][label]));
-    let name = (template["nodeName"] != "").then(|| ("nodeName".to_owned(), &template["nodeName"], &merged["nodeName"]));
-    match labels.chain(name).find(|(_, old, new)| !old.is_null() && old != new) {
-        Some((field, old, new)) => Err(Conflict::Replaced { field, template: old.to_string(), profile: new.to_string() }),
-        None => Ok(()),
-    }
 }
 
 fn items(list: &Value) -> &[Value] {
@@ -248,16 +223,13 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_replaces_the_selector_of_a_profile_but_not_that_of_the_template() {
+    fn a_profile_replaces_a_value_of_a_selector_only_within_the_affinity() {
         let selecting = |labels: Value| json!({"spec": {"nodeSelector": labels}});
         let (a, b, own) = (selecting(json!({"zone": "a"})), selecting(json!({"zone": "b"})), selecting(json!({"kind": "own"})));
         assert_eq!(combine(&own, &[&a, &own, &b]), Ok(selecting(json!({"kind": "own", "zone": "b"}))));
-        let refusal = combine(&a, &[&b]).unwrap_err().to_string();
-        assert!(refusal.starts_with("`nodeSelector.zone` is \"b\" in a profile, but \"a\" in the template"), "{refusal}");
+        assert_eq!(combine(&a, &[&b]), Ok(b.clone()));
         assert_eq!(combine(&a, &[&pod("zone=b")]), Err(Conflict::NoMachine("zone".to_owned())));
         assert_eq!(combine(&pod("zone!=b"), &[&b]), Err(Conflict::NoMachine("zone".to_owned())));
-        let on = |name: &str| json!({"spec": {"nodeName": name}});
-        assert!(matches!(combine(&on("a"), &[&on("")]), Err(Conflict::Replaced { .. })));
     }
 
     #[test]
