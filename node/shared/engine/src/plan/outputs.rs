@@ -84,7 +84,9 @@ pub(super) fn written(step: &StepDefinition) -> Option<Value> {
                 other => other.is_null().then(Vec::new),
             };
             let files = match &with["files"]["out"] {
-                Value::Array(names) => names.iter().map(|name| name.as_str().filter(|name| !name.contains("${"))).collect(),
+                Value::Array(names) => {
+                    names.iter().map(|name| name.as_str().filter(|name| !name.contains("${") && !name.contains(['*', '?']))).collect()
+                }
                 other => (other.is_null() && !with["files"].is_string()).then(Vec::new),
             };
             for (member, names) in [("results", results), ("files", files)] {

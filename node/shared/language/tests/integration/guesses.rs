@@ -73,6 +73,7 @@ fn what_is_right_gets_no_warning() {
         reads(APPROVAL, "output.approved_by[0]"),
         reads("set: {b: '${input}'}", "output.b.other"),
         reads(RESULTS, "output.files.report.url + steps.a.output.results.day"),
+        reads("task: {type: exec}, with: {command: [a], files: {out: ['part_*']}}", "output.files.part_1"),
         reads(RACE, "output.output.approved_by"),
     ] {
         let text = workflow(&spec);
