@@ -58,7 +58,7 @@ pub(super) fn coloured(text: &str) -> impl Iterator<Item = Markup> {
             return value(line);
         }
         let (indent, rest) = line.split_at(line.len() - line.trim_start_matches([' ', '-']).len());
-        block = (line.ends_with(": |") || line.ends_with(": |-")).then_some(indent.len());
+        block = line.trim_end_matches(['-', '+', '2']).ends_with(": |").then_some(indent.len());
         match rest.split_once(':').filter(|_| !rest.starts_with(['"', '['])) {
             Some((key, rest)) => html! { (indent) span class="source-key" { (key) } ":" (value(rest)) },
             None => value(line),
