@@ -249,8 +249,8 @@ if ((format >= 6)); then
     start unserved unserved
     start breaks breaks
     # A signal with a start is stored as a request.
-    quietly runs signal told note --start told --signal-id note-1 --payload 1
-    until_run told succeeded
+    quietly runs signal noted note --start noted --signal-id note-1 --payload 1
+    until_run noted succeeded
     start ordered ordered
     until_step ordered ask awaiting
     quietly runs approve ordered --role managers --input code=7 --as bob

@@ -113,11 +113,11 @@ spec:
 ---
 api_version: quorus/v1
 kind: Workflow
-metadata: {name: told}
+metadata: {name: noted}
 spec:
   steps:
     - {id: note, signal: {name: note}}
-  output: told
+  output: noted
 ---
 # Its failure opens the breaker.
 api_version: quorus/v1
