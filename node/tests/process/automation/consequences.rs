@@ -45,4 +45,16 @@ async fn a_change_says_what_it_sets_off_and_a_misspelt_name_gets_a_warning() {
     let start = |fields| said(&["start", "work", "--keys", "keys", "--encrypt", fields, "--input", r#"{"name": "x", "card": "y"}"#]);
     assert!(start("name,crad").contains("`crad` is to be encrypted, but the input has no such field; did you mean `card`?"));
     assert!(!start("name,card").contains("warning"));
+
+    let steps = "[{id: ask, timeout: 1h, approval: {approvers: [r], input_schema: {properties: {card: {}}}}}, {id: a, task: {type: t}}]";
+    fs::write(
+        dir.path().join("asks.yaml"),
+        format!("{{api_version: quorus/v1, kind: Workflow, metadata: {{name: asks}}, spec: {{steps: {steps}}}}}"),
+    )
+    .unwrap();
+    for arguments in [&["diff"][..], &["apply"], &["start", "--id", "asked"]] {
+        assert!(said(&[arguments, &["-f", "asks.yaml"]].concat()).contains("unneeded-approval"), "{arguments:?}");
+    }
+    let approve = said(&["runs", "approve", "asked", "ask", "--keys", "keys", "--encrypt", "card", "--input", "card=7"]);
+    assert!(approve.contains("the values of an approval never are"), "{approve}");
 }
