@@ -3,9 +3,9 @@
 //! | function | for |
 //! |---|---|
 //! | [`combine`] | the template of a worker and the profiles of a step |
-//! | [`merge`] | adding settings to a pod or a container |
-//! | [`patch`] | a strategic merge patch, such as Argo's `podSpecPatch` |
-//! | [`quantity`] | comparing amounts of CPU and memory |
+//! | [`merge()`] | adding settings to a pod or a container |
+//! | [`patch()`] | a strategic merge patch, such as Argo's `podSpecPatch` |
+//! | [`quantity()`] | comparing amounts of CPU and memory |
 //!
 //! Nothing is validated here. An unknown field stays in the result, so that Kubernetes can refuse it.
 

@@ -35,5 +35,5 @@ function isSimilar(one: string[], other: string[]): boolean {
     one.reverse();
     other.reverse();
   }
-  return Math.max(one.length, other.length) <= 1 || (one.length === 2 && one.join() === other.reverse().join());
+  return Math.max(one.length, other.length) <= 1 || (one.length === 2 && one.join() === other.toReversed().join());
 }

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Iterable
 
 logger = logging.getLogger("quorus.client")
@@ -32,6 +31,7 @@ def _is_similar(one: str, other: str) -> bool:
     if max(len(one), len(other)) < _EDITED_MIN:
         return one == other
     for _end in range(2):
-        same = len(os.path.commonprefix([one, other]))
-        one, other = one[same:][::-1], other[same:][::-1]
+        while one and one[-1:] == other[-1:]:
+            one, other = one[:-1], other[:-1]
+        one, other = one[::-1], other[::-1]
     return max(len(one), len(other)) <= 1 or (len(one) == 2 and one == other[::-1])

@@ -125,7 +125,7 @@ impl Compiler<'_> {
         for (place, program) in code {
             self.flaw(read_as_code(program, &places[place]));
         }
-        for (place, function) in if is_python { super::python::read_as_code(&units) } else { Vec::new() } {
+        for (place, function) in if is_python { shell::python::read_as_code(&units) } else { Vec::new() } {
             let hint = "pass it as data, such as an element of the list in `subprocess.run([...], check=True)`";
             self.flaw(Flaw { hint: Some(hint.into()), ..read_as_code(function, &places[place]) });
         }

@@ -37,7 +37,6 @@ mod incomplete;
 mod meter;
 mod path;
 mod placed;
-mod python;
 mod reading;
 mod render;
 mod schema;

@@ -16,6 +16,7 @@
 mod failures;
 mod here;
 mod nested;
+pub(crate) mod python;
 mod reader;
 
 use std::collections::BTreeSet;

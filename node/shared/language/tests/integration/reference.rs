@@ -199,7 +199,7 @@ fn no_sample_of_the_manual_causes_a_warning() {
         let page =
             if path.extension().is_some_and(|extension| extension == "md") { fs::read_to_string(&path).unwrap() } else { String::new() };
         for text in page.split("```yaml\n").skip(1).map(|rest| whole(rest.split("```").next().unwrap())) {
-            for loaded in quorus_language::load_all(&text, &path.display().to_string()) {
+            for loaded in quorus_language::Library::default().warning_of_repeats().load_all(&text, &path.display().to_string()) {
                 valid += usize::from(loaded.is_ok());
                 let mut warnings = loaded.map_or_else(|found| found, |loaded| loaded.warnings);
                 warnings.retain(|diagnostic| !diagnostic.is_error());

@@ -1,6 +1,6 @@
 //! Finds the values that a script in Python hands to a shell or to `eval`. The result only causes warnings.
 
-use crate::shell::Unit;
+use super::Unit;
 
 /// Functions that execute their first argument.
 const EXECUTING: [&str; 6] = ["system", "popen", "getoutput", "getstatusoutput", "eval", "exec"];
@@ -18,7 +18,7 @@ struct Call {
 }
 
 /// Each such value, with what executes it.
-pub(super) fn read_as_code(script: &[Unit]) -> Vec<(usize, &'static str)> {
+pub(crate) fn read_as_code(script: &[Unit]) -> Vec<(usize, &'static str)> {
     let (mut found, mut calls, mut text) = (Vec::new(), Vec::<Call>::new(), String::new());
     let (mut closer, mut is_escaped) = (None, false);
     let name = |text: &str| text.rsplit(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default().to_owned();
