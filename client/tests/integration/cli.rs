@@ -439,7 +439,9 @@ fn starting_from_a_file_applies_it_first_and_waiting_prints_the_output() {
     let (code, stdout, stderr) = quorus(&["start", "-f", "-", "--wait"]).stdin(GOOD).at(&node.endpoint).run();
     assert_eq!(code, 0, "{stderr}");
     assert_eq!(stdout, "{\n  \"version\": \"1.2\"\n}\n");
-    assert_eq!(stderr, "run r1 of release started\nrun r1 succeeded in 4.0s\n");
+    let (warnings, rest) = stderr.split_once("run r1 of").unwrap();
+    assert!(warnings.starts_with("warning[may-repeat]"), "{stderr}");
+    assert_eq!(rest, " release started\nrun r1 succeeded in 4.0s\n");
 }
 
 #[test]

@@ -295,7 +295,7 @@ async fn bash_stops_at_a_failed_line_or_pipe_and_names_it() {
     let bash = |command: &str| json!({"interpreter": "bash", "command": command});
     for (command, message) in [
         ("# dump\n(echo 'error: down' >&2; exit 3) | cat\necho never", "exit code 3 at line 2: error: down"),
-        ("echo\necho\n[[ a == b ]]\necho never", "exit code 1 at line 3"),
+        ("echo\necho\n[[ a == b ]]\necho never", "exit code 1 at line 3: error: the condition does not hold"),
         ("a=$(false; echo never)", "exit code 1 at line 1"),
         ("f() {\n  false\n}\nf", "exit code 1 at line 2"),
     ] {
