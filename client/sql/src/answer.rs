@@ -27,6 +27,7 @@ pub(crate) struct Answer {
     bytes: usize,
     count: u64,
     changed: u64,
+    has_uncounted_changes: bool,
 }
 
 impl Answer {
@@ -88,6 +89,10 @@ impl Answer {
 
     /// Ends a statement that has changed or returned this many rows.
     pub(crate) fn end(&mut self, statement: &Statement<'_>, rows: u64) -> Result<(), Failure> {
+        if statement.has_uncounted_changes {
+            eprintln!("line {}: the server does not count the rows that `with` changes, so `changed` is null", statement.line);
+            self.has_uncounted_changes = true;
+        }
         if statement.changes_rows() {
             self.changed += rows;
         }
@@ -95,7 +100,7 @@ impl Answer {
     }
 
     pub(crate) fn into_value(self) -> Value {
-        let mut value = json!({"count": self.count, "changed": self.changed});
+        let mut value = json!({"count": self.count, "changed": (!self.has_uncounted_changes).then_some(self.changed)});
         if self.file.is_none() {
             value["rows"] = self.rows.into();
         }

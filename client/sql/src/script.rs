@@ -36,6 +36,8 @@ pub(crate) struct Statement<'p> {
     pub(crate) line: usize,
     /// Its first word, or the first of its main part after `with`.
     pub(crate) verb: String,
+    /// True if a part in brackets after `with` changes rows. PostgreSQL does not report their number.
+    pub(crate) has_uncounted_changes: bool,
 }
 
 impl Statement<'_> {
@@ -248,7 +250,10 @@ fn bind<'p>(
         copied = place.end;
     }
     text += &sql[copied..statement[statement.len() - 1].1.end];
-    Ok(Statement { text, values, line, verb: verb(statement).to_owned() })
+    let begins_change =
+        |pair: &[Placed]| pair[0].0 == Token::Mark('(') && matches!(pair[1].0.word(), "insert" | "update" | "delete" | "merge");
+    let has_uncounted_changes = dialect == Dialect::Postgres && word(statement, 0) == "with" && statement.windows(2).any(begins_change);
+    Ok(Statement { text, values, line, verb: verb(statement).to_owned(), has_uncounted_changes })
 }
 
 /// True if the token is one of the values between the brackets after `in`.

@@ -69,6 +69,8 @@ fn statements(db: &Database) {
         db.rows("set transaction isolation level serializable; show transaction_isolation")[0]["transaction_isolation"],
         "serializable"
     );
+    let answer = db.answer("with moved as (update notes set id = id returning id) select * from moved");
+    assert_eq!((&answer["changed"], &answer["count"]), (&json!(null), &json!(3)));
     db.with("read_only", true).fails("set transaction read write; delete from notes", "SqlError", "read-write");
     db.fails("select 1,\n  nmae\nfrom notes", "SqlError", "line 2: column \"nmae\" does not exist");
     db.fails("select $1", "SqlError", "`:name`");
