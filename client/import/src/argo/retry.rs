@@ -21,7 +21,7 @@ impl Converter<'_, '_> {
         let (is_pod, strategy) = (is_pod(template), template.get("retryStrategy").filter(|_| template.get("suspend").is_none()));
         let mut of_attempt = Vec::from_iter(template.get("activeDeadlineSeconds").filter(|_| is_pod));
         match template.get("timeout").filter(|_| is_single(template)) {
-            // Argo counts it anew for each attempt.
+            // In Argo, the `timeout` of a pod applies to each attempt.
             Some(timeout) if is_pod && strategy.is_some() => of_attempt.push(timeout),
             Some(timeout) => drop(fields.insert("timeout".to_owned(), duration(&scope.text(&timeout)?))),
             None => {

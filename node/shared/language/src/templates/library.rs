@@ -61,8 +61,8 @@ impl Library {
         Self { is_partial: true, ..self }
     }
 
-    /// Also warns of steps that can be executed twice although they seem not to. Nodes don't, because programs that take each warning for
-    /// an error apply such steps.
+    /// Also gives the warnings of the command line, such as of steps that can be executed twice. Nodes don't give them, because some
+    /// programs take each warning for an error.
     #[must_use]
     pub fn warning_of_repeats(self) -> Self {
         Self { warns_of_repeats: true, ..self }

@@ -1,5 +1,5 @@
-//! Warns of steps that can be executed twice, although their definition seems to forbid that. The same pass finds the other
-//! traps of single steps.
+//! Warns of steps that can be executed twice, although their definition seems to forbid that. The same pass over the steps
+//! collects the warnings of `sql`, `text_answer`, `failures` and `private`.
 
 use quorus_engine::Problem;
 use quorus_proto::v1::{EmitStep, HttpStep, OnCrash, OnStepFailure, RetryPolicy, Step, TaskStep, Workflow, compensation, step::Kind};
@@ -17,17 +17,22 @@ use crate::templates::{
 pub(crate) fn warnings(workflow: &Workflow) -> Vec<Traced> {
     let mut spec = workflow.spec.clone().unwrap_or_default();
     let origins = expand::resolve(&mut spec, &Size::new(Age::New), &mut Vec::new());
-    let mut found = Warnings(Vec::new(), &origins, matches!(spec.on_step_failure(), OnStepFailure::Unspecified | OnStepFailure::Cancel));
+    let failure_cancels = matches!(spec.on_step_failure(), OnStepFailure::Unspecified | OnStepFailure::Cancel);
+    let mut found = Warnings { problems: Vec::new(), origins: &origins, failure_cancels };
     for (path, steps) in
         [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)]
     {
         found.steps(path, steps);
     }
-    origins.trace(found.0)
+    origins.trace(found.problems)
 }
 
-/// The last member is true if a failure cancels the other steps.
-struct Warnings<'o>(Vec<Problem>, &'o Origins, bool);
+struct Warnings<'o> {
+    problems: Vec<Problem>,
+    origins: &'o Origins,
+    /// True if the failure of a step cancels the other steps.
+    failure_cancels: bool,
+}
 
 impl Warnings<'_> {
     /// Returns true if one of the steps, at any depth, has `on_crash: fail` and nothing that undoes it.
@@ -35,14 +40,14 @@ impl Warnings<'_> {
         let mut has_once = false;
         for (index, step) in steps.iter_mut().enumerate() {
             let path = format!("{path}[{index}]");
-            if let (Some(used), Some(with)) = (self.1.uses.get(&path), &step.with) {
-                self.0.extend(sql::warnings(&path, &used.template, &serde_json::from_str(&with.json).unwrap_or_default()));
+            if let (Some(used), Some(with)) = (self.origins.uses.get(&path), &step.with) {
+                self.problems.extend(sql::warnings(&path, &used.template, &serde_json::from_str(&with.json).unwrap_or_default()));
             }
             let contains_once = inner_steps(step).is_some_and(|(kind, inner)| self.steps(&format!("{path}.{kind}.steps"), inner));
-            self.0.extend(super::text_answer::warning(&path, step));
-            self.0.extend(failures::warnings(&path, step));
-            if let Some(Kind::ForEach(each)) = step.kind.as_ref().filter(|_| self.2) {
-                self.0.extend(failures::cancelled_cleanup(&path, each));
+            self.problems.extend(super::text_answer::warning(&path, step));
+            self.problems.extend(failures::warnings(&path, step));
+            if let Some(Kind::ForEach(each)) = step.kind.as_ref().filter(|_| self.failure_cancels) {
+                self.problems.extend(failures::cancelled_cleanup(&path, each));
             }
             let retry = step.retry.as_ref();
             let is_once = match &step.kind {
@@ -90,7 +95,7 @@ impl Warnings<'_> {
     }
 
     fn http(&mut self, path: &str, http: &HttpStep, retry: Option<&RetryPolicy>) {
-        self.0.extend(private::of_http(path, http));
+        self.problems.extend(private::of_http(path, http));
         let only_reads = match http.method.to_ascii_uppercase().as_str() {
             "" => http.body.is_none() && http.form.is_none(),
             method => matches!(method, "GET" | "HEAD" | "OPTIONS"),
@@ -112,7 +117,7 @@ impl Warnings<'_> {
     }
 
     fn emit(&mut self, path: &str, emit: &EmitStep, retry: Option<&RetryPolicy>) {
-        self.0.extend(private::of_emit(path, emit));
+        self.problems.extend(private::of_emit(path, emit));
         if is_single(retry) {
             let message = "if its node stops, the event is sent again in spite of `max_attempts: 1`";
             let hint = "receivers recognise it by its id; for at most once, use `http` with `on_crash: fail`";
@@ -121,7 +126,7 @@ impl Warnings<'_> {
     }
 
     fn warn(&mut self, path: String, message: &str, hint: &str) {
-        self.0.push(Problem::error(path, "may-repeat", message).with_hint(hint).as_warning());
+        self.problems.push(Problem::error(path, "may-repeat", message).with_hint(hint).as_warning());
     }
 }
 
