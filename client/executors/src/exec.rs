@@ -54,6 +54,7 @@ use super::{
     capture::Lines,
     checkpoint::CheckpointFile,
     failure::{self, Named, verdict},
+    library::COMMAND,
     output::{Streams, encrypt_copies},
     process::Process,
     results::{self, Before, Results},
@@ -61,7 +62,7 @@ use super::{
     script::{self, Interpreter},
     usage::UsageFile,
 };
-use crate::files::{FileError, Files, IN, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog, make_folders};
+use crate::files::{FileError, Files, IN, Made, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog, make_folders};
 
 /// Type of the tasks that this executor handles.
 pub const TASK_TYPE: &str = "exec";
@@ -263,7 +264,7 @@ async fn store_outputs(
     has_failed: bool,
 ) -> Result<BTreeMap<String, StoredFile>, FileError> {
     let (origin, report) = (Origin::of(context), |problem| context.log(problem));
-    with_progress(context, storage.store_outputs_with(&origin, files, folder.path(), has_failed, &report)).await
+    with_progress(context, storage.store_outputs_with(&origin, files, Made::in_folder(folder.path()), has_failed, &report)).await
 }
 
 /// The files that a command has left before it failed. An error is only logged, because it must not hide that failure.
@@ -301,7 +302,7 @@ fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), Ta
                 .split_first()
                 .filter(|(program, _)| !program.is_empty())
                 .ok_or_else(|| TaskError::invalid_input("`command` is empty"))?;
-            let mut command = Command::new(own_program(program).unwrap_or_else(|| program.into()));
+            let mut command = Command::new(own_program(&argv).unwrap_or_else(|| program.into()));
             command.args(arguments);
             (command, program.clone())
         }
@@ -341,8 +342,9 @@ fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), Ta
 }
 
 /// Finds a program of Quorus that a shipped template starts. The folder of a package need not be in `PATH`.
-fn own_program(name: &str) -> Option<PathBuf> {
-    (name == SQL_PROGRAM).then(std::env::current_exe)?.ok().map(|this| this.with_file_name(name)).filter(|path| path.is_file())
+fn own_program(command: &[String]) -> Option<PathBuf> {
+    let name = command.first().filter(|name| *name == SQL_PROGRAM || command.iter().take(COMMAND.len()).eq(COMMAND))?;
+    std::env::current_exe().ok().map(|this| this.with_file_name(name)).filter(|path| path.is_file())
 }
 
 /// Converts an element of `command` to an argument. A number keeps the digits that it has in JSON.

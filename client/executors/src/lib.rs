@@ -3,6 +3,7 @@
 //! - [`exec`](mod@exec) runs commands, for `quorus worker exec`.
 //! - [`container`] runs commands in containers and pods, for `quorus worker container` and `quorus worker pod`.
 //! - [`replay`](mod@replay) waits as long as a recorded program ran, for `quorus worker replay`.
+//! - [`library`] does the work of some shipped templates, as a command of their steps.
 //! - [`files`] pass between steps through a folder or an S3 storage.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -13,6 +14,7 @@ pub mod container;
 pub mod exec;
 mod failure;
 pub mod files;
+pub mod library;
 mod output;
 mod process;
 pub mod replay;

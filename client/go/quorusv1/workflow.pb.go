@@ -1172,7 +1172,10 @@ type StepDefaults struct {
 	// The `on_crash` of each `task` and `http`, except for steps with `read_only`. Since format 6.
 	OnCrash OnCrash `protobuf:"varint,10,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
 	// The `errors` of each `task`, `http` and `emit`. They apply after a step's own. Since format 6.
-	Errors        []*ErrorRule `protobuf:"bytes,11,rep,name=errors,proto3" json:"errors,omitempty"`
+	Errors []*ErrorRule `protobuf:"bytes,11,rep,name=errors,proto3" json:"errors,omitempty"`
+	// A mapping that is added to the `with` of each task of the type "quorus.container", also in templates. Variables in `env` are added by name, and `profiles` come before the
+	// step's own. Since format 6.
+	Container     *Template `protobuf:"bytes,12,opt,name=container,proto3" json:"container,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1280,6 +1283,13 @@ func (x *StepDefaults) GetOnCrash() OnCrash {
 func (x *StepDefaults) GetErrors() []*ErrorRule {
 	if x != nil {
 		return x.Errors
+	}
+	return nil
+}
+
+func (x *StepDefaults) GetContainer() *Template {
+	if x != nil {
+		return x.Container
 	}
 	return nil
 }
@@ -6518,7 +6528,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\n" +
 	"sequential\x18\x06 \x01(\bH\x00R\n" +
 	"sequential\x88\x01\x01B\r\n" +
-	"\v_sequential\"\x93\x05\n" +
+	"\v_sequential\"\xc6\x05\n" +
 	"\fStepDefaults\x12,\n" +
 	"\x05retry\x18\x01 \x01(\v2\x16.quorus.v1.RetryPolicyR\x05retry\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12B\n" +
@@ -6531,7 +6541,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\rallow_private\x18\t \x01(\bR\fallowPrivate\x12-\n" +
 	"\bon_crash\x18\n" +
 	" \x01(\x0e2\x12.quorus.v1.OnCrashR\aonCrash\x12,\n" +
-	"\x06errors\x18\v \x03(\v2\x14.quorus.v1.ErrorRuleR\x06errors\x1a:\n" +
+	"\x06errors\x18\v \x03(\v2\x14.quorus.v1.ErrorRuleR\x06errors\x121\n" +
+	"\tcontainer\x18\f \x01(\v2\x13.quorus.v1.TemplateR\tcontainer\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
@@ -7192,161 +7203,162 @@ var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	78,  // 31: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
 	6,   // 32: quorus.v1.StepDefaults.on_crash:type_name -> quorus.v1.OnCrash
 	26,  // 33: quorus.v1.StepDefaults.errors:type_name -> quorus.v1.ErrorRule
-	92,  // 34: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
-	2,   // 35: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
-	92,  // 36: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
-	3,   // 37: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
-	11,  // 38: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
-	24,  // 39: quorus.v1.Step.needs:type_name -> quorus.v1.Need
-	20,  // 40: quorus.v1.Step.with:type_name -> quorus.v1.Template
-	52,  // 41: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
-	92,  // 42: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
-	92,  // 43: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	92,  // 44: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
-	92,  // 45: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
-	79,  // 46: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
-	5,   // 47: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
-	25,  // 48: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
-	27,  // 49: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
-	21,  // 50: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
-	80,  // 51: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
-	26,  // 52: quorus.v1.Step.errors:type_name -> quorus.v1.ErrorRule
-	28,  // 53: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
-	30,  // 54: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
-	20,  // 55: quorus.v1.Step.set:type_name -> quorus.v1.Template
-	31,  // 56: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
-	37,  // 57: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
-	38,  // 58: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
-	39,  // 59: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
-	43,  // 60: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
-	45,  // 61: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
-	46,  // 62: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
-	47,  // 63: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
-	48,  // 64: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
-	51,  // 65: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
-	23,  // 66: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
-	16,  // 67: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
-	4,   // 68: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
-	20,  // 69: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
-	52,  // 70: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
-	92,  // 71: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
-	92,  // 72: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
-	92,  // 73: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
-	92,  // 74: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
-	81,  // 75: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
-	26,  // 76: quorus.v1.Compensation.errors:type_name -> quorus.v1.ErrorRule
-	28,  // 77: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
-	31,  // 78: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
-	39,  // 79: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
-	48,  // 80: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
-	23,  // 81: quorus.v1.Compensation.use:type_name -> quorus.v1.UseStep
-	43,  // 82: quorus.v1.Compensation.group:type_name -> quorus.v1.GroupStep
-	82,  // 83: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
-	29,  // 84: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
-	6,   // 85: quorus.v1.TaskStep.on_crash:type_name -> quorus.v1.OnCrash
-	92,  // 86: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
-	92,  // 87: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
-	92,  // 88: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
-	92,  // 89: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
-	83,  // 90: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
-	20,  // 91: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
-	6,   // 92: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
-	20,  // 93: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
-	20,  // 94: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
-	32,  // 95: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
-	84,  // 96: quorus.v1.HttpStep.selectors:type_name -> quorus.v1.HttpStep.SelectorsEntry
-	33,  // 97: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
-	34,  // 98: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
-	35,  // 99: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
-	85,  // 100: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
-	36,  // 101: quorus.v1.AwsAuth.assume_role:type_name -> quorus.v1.AwsRole
-	21,  // 102: quorus.v1.ApprovalStep.input_schema:type_name -> quorus.v1.JsonValue
-	41,  // 103: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
-	42,  // 104: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
-	86,  // 105: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
-	92,  // 106: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
-	92,  // 107: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
-	7,   // 108: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
-	87,  // 109: quorus.v1.GateStep.selectors:type_name -> quorus.v1.GateStep.SelectorsEntry
-	41,  // 110: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
-	42,  // 111: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
-	88,  // 112: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
-	89,  // 113: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
-	22,  // 114: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
-	20,  // 115: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
-	44,  // 116: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
-	39,  // 117: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
-	92,  // 118: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
-	20,  // 119: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
-	22,  // 120: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
-	92,  // 121: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
-	8,   // 122: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
-	20,  // 123: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
-	22,  // 124: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
-	92,  // 125: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
-	20,  // 126: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
-	20,  // 127: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
-	20,  // 128: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
-	9,   // 129: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
-	20,  // 130: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
-	20,  // 131: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
-	49,  // 132: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
-	50,  // 133: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
-	90,  // 134: quorus.v1.EmitStep.selectors:type_name -> quorus.v1.EmitStep.SelectorsEntry
-	91,  // 135: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
-	20,  // 136: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
-	92,  // 137: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
-	92,  // 138: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
-	10,  // 139: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
-	12,  // 140: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
-	93,  // 141: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
-	94,  // 142: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
-	95,  // 143: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
-	12,  // 144: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	53,  // 145: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
-	94,  // 146: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	54,  // 147: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	70,  // 148: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	54,  // 149: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	54,  // 150: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
-	94,  // 151: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	70,  // 152: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	94,  // 153: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	94,  // 154: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	12,  // 155: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	53,  // 156: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
-	96,  // 157: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
-	69,  // 158: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
-	70,  // 159: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
-	52,  // 160: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
-	92,  // 161: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
-	92,  // 162: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
-	54,  // 163: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
-	21,  // 164: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
-	21,  // 165: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
-	15,  // 166: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
-	40,  // 167: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
-	55,  // 168: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
-	57,  // 169: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
-	59,  // 170: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
-	71,  // 171: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
-	61,  // 172: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
-	67,  // 173: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
-	63,  // 174: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
-	65,  // 175: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
-	56,  // 176: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
-	58,  // 177: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
-	60,  // 178: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
-	72,  // 179: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
-	62,  // 180: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
-	68,  // 181: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
-	64,  // 182: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
-	66,  // 183: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
-	176, // [176:184] is the sub-list for method output_type
-	168, // [168:176] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	20,  // 34: quorus.v1.StepDefaults.container:type_name -> quorus.v1.Template
+	92,  // 35: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
+	2,   // 36: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
+	92,  // 37: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
+	3,   // 38: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
+	11,  // 39: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
+	24,  // 40: quorus.v1.Step.needs:type_name -> quorus.v1.Need
+	20,  // 41: quorus.v1.Step.with:type_name -> quorus.v1.Template
+	52,  // 42: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 43: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
+	92,  // 44: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	92,  // 45: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
+	92,  // 46: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
+	79,  // 47: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
+	5,   // 48: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
+	25,  // 49: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
+	27,  // 50: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
+	21,  // 51: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
+	80,  // 52: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
+	26,  // 53: quorus.v1.Step.errors:type_name -> quorus.v1.ErrorRule
+	28,  // 54: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
+	30,  // 55: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
+	20,  // 56: quorus.v1.Step.set:type_name -> quorus.v1.Template
+	31,  // 57: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
+	37,  // 58: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
+	38,  // 59: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
+	39,  // 60: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
+	43,  // 61: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
+	45,  // 62: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
+	46,  // 63: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
+	47,  // 64: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
+	48,  // 65: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
+	51,  // 66: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
+	23,  // 67: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
+	16,  // 68: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
+	4,   // 69: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
+	20,  // 70: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
+	52,  // 71: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 72: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
+	92,  // 73: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
+	92,  // 74: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
+	92,  // 75: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
+	81,  // 76: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
+	26,  // 77: quorus.v1.Compensation.errors:type_name -> quorus.v1.ErrorRule
+	28,  // 78: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
+	31,  // 79: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
+	39,  // 80: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
+	48,  // 81: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
+	23,  // 82: quorus.v1.Compensation.use:type_name -> quorus.v1.UseStep
+	43,  // 83: quorus.v1.Compensation.group:type_name -> quorus.v1.GroupStep
+	82,  // 84: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
+	29,  // 85: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
+	6,   // 86: quorus.v1.TaskStep.on_crash:type_name -> quorus.v1.OnCrash
+	92,  // 87: quorus.v1.TaskStep.cancel_grace:type_name -> google.protobuf.Duration
+	92,  // 88: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
+	92,  // 89: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
+	92,  // 90: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
+	83,  // 91: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
+	20,  // 92: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
+	6,   // 93: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
+	20,  // 94: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
+	20,  // 95: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
+	32,  // 96: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
+	84,  // 97: quorus.v1.HttpStep.selectors:type_name -> quorus.v1.HttpStep.SelectorsEntry
+	33,  // 98: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
+	34,  // 99: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
+	35,  // 100: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
+	85,  // 101: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
+	36,  // 102: quorus.v1.AwsAuth.assume_role:type_name -> quorus.v1.AwsRole
+	21,  // 103: quorus.v1.ApprovalStep.input_schema:type_name -> quorus.v1.JsonValue
+	41,  // 104: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
+	42,  // 105: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
+	86,  // 106: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
+	92,  // 107: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
+	92,  // 108: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
+	7,   // 109: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
+	87,  // 110: quorus.v1.GateStep.selectors:type_name -> quorus.v1.GateStep.SelectorsEntry
+	41,  // 111: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
+	42,  // 112: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
+	88,  // 113: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
+	89,  // 114: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
+	22,  // 115: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
+	20,  // 116: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
+	44,  // 117: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
+	39,  // 118: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
+	92,  // 119: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
+	20,  // 120: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
+	22,  // 121: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
+	92,  // 122: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
+	8,   // 123: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
+	20,  // 124: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
+	22,  // 125: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
+	92,  // 126: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
+	20,  // 127: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
+	20,  // 128: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
+	20,  // 129: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
+	9,   // 130: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
+	20,  // 131: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
+	20,  // 132: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
+	49,  // 133: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
+	50,  // 134: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
+	90,  // 135: quorus.v1.EmitStep.selectors:type_name -> quorus.v1.EmitStep.SelectorsEntry
+	91,  // 136: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
+	20,  // 137: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
+	92,  // 138: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
+	92,  // 139: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
+	10,  // 140: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
+	12,  // 141: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
+	93,  // 142: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
+	94,  // 143: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
+	95,  // 144: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
+	12,  // 145: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	53,  // 146: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
+	94,  // 147: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	54,  // 148: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	70,  // 149: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	54,  // 150: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	54,  // 151: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
+	94,  // 152: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	70,  // 153: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	94,  // 154: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	94,  // 155: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	12,  // 156: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	53,  // 157: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
+	96,  // 158: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
+	69,  // 159: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
+	70,  // 160: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
+	52,  // 161: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
+	92,  // 162: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
+	92,  // 163: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
+	54,  // 164: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
+	21,  // 165: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
+	21,  // 166: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
+	15,  // 167: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
+	40,  // 168: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
+	55,  // 169: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
+	57,  // 170: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
+	59,  // 171: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
+	71,  // 172: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
+	61,  // 173: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
+	67,  // 174: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
+	63,  // 175: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
+	65,  // 176: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
+	56,  // 177: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
+	58,  // 178: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
+	60,  // 179: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
+	72,  // 180: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
+	62,  // 181: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
+	68,  // 182: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
+	64,  // 183: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
+	66,  // 184: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
+	177, // [177:185] is the sub-list for method output_type
+	169, // [169:177] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_workflow_proto_init() }

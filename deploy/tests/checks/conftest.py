@@ -1,13 +1,15 @@
 """Fixtures of all checks. deploy/tests/run.sh starts pytest in a sandbox."""
 
+import json
 import os
 import secrets
+import shutil
 from pathlib import Path
 
 import pytest
 from machine import Machine
 from support import ROOT, run, until
-from workers import Cluster, Engine, Pods
+from workers import HOST, Cluster, Engine, Pods, free_ports
 
 SANDBOX = ROOT / "deploy/tests/sandbox.sh"
 
@@ -86,6 +88,32 @@ def pods(namespace, cluster):
     yield Pods(cluster, namespace)
     # The workers need their namespace to stop.
     cluster.close()
+
+
+@pytest.fixture
+def s3(cluster, tmp_path):
+    """Starts SeaweedFS with the bucket `files`. Returns the variables that give access to it."""
+    ports, folder = free_ports(8), tmp_path / "weed"
+    folder.mkdir()
+    identity = {"name": "test", "credentials": [{"accessKey": "quorus", "secretKey": "quorus-secret"}], "actions": ["Admin"]}
+    (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    flags = [f"-ip={HOST}", f"-ip.bind={HOST}", "-master.telemetry=false", "-filer", "-s3", "-s3.port.iceberg=0", f"-dir={folder}"]
+    flags += ["-master.volumeSizeLimitMB=256", "-volume.max=40", f"-s3.config={folder}/s3.json"]
+    for index, part in enumerate(["master", "volume", "filer", "s3"]):
+        flags += [f"-{part}.port={ports[2 * index]}", f"-{part}.port.grpc={ports[2 * index + 1]}"]
+    server = cluster.spawn("weed", "server", *flags)
+    until("the storage answers", lambda: run("curl", "-sw%{http_code}", f"http://{HOST}:{ports[6]}/status", check=False).endswith("200"))
+    run("curl", "-fs", "-XPOST", f"http://{HOST}:{ports[4]}/buckets/files/")
+    access = {"AWS_ACCESS_KEY_ID": "quorus", "AWS_SECRET_ACCESS_KEY": "quorus-secret", "AWS_ALLOW_HTTP": "true"}
+    access["AWS_ENDPOINT_URL"] = f"http://{HOST}:{ports[6]}"
+    cluster.environment.update(access, QUORUS_FILES="s3://files/quorus")
+    yield access
+    server.kill()
+    server.wait()
+    shutil.rmtree(folder)
+    for port in ports[1::2]:
+        for left in Path("/tmp").glob(f"seaweedfs-*-{port}.sock"):
+            left.unlink()
 
 
 @pytest.fixture(params=["podman", "docker"])

@@ -1,70 +1,71 @@
-"""A definition of Argo is imported, and runs as pods."""
+"""The definitions in deploy/tests/argo are imported, and run as pods.
 
-import json
-
-from workers import BUSYBOX, create
-
-DEFINITION = """
-apiVersion: argoproj.io/v1alpha1
-kind: WorkflowTemplate
-metadata: {name: stock}
-spec:
-  entrypoint: main
-  arguments: {parameters: [{name: shop, value: north}]}
-  templates:
-    - name: main
-      dag:
-        tasks:
-          - {name: list, template: list}
-          - {name: strict, template: strict}
-          - name: count
-            depends: list && (strict.Succeeded || strict.Failed)
-            template: count
-            withParam: "{{tasks.list.outputs.result}}"
-            arguments:
-              parameters: [{name: shelf, value: "{{item.shelf}}"}]
-              artifacts: [{name: tool, from: "{{tasks.list.outputs.artifacts.tool}}"}]
-      outputs:
-        parameters:
-          - {name: lines, valueFrom: {parameter: "{{tasks.count.outputs.parameters.line}}"}}
-          - {name: strict, valueFrom: {parameter: "{{tasks.strict.status}}"}}
-    - name: list
-      script:
-        image: IMAGE
-        command: [sh]
-        source: |
-          echo 'this is no part of the result' >&2
-          printf '#!/bin/sh\\necho "$1 $UNIT"' >/tool
-          echo '[{"shelf": 1}, {"shelf": "b"}]'
-      outputs: {artifacts: [{name: tool, path: /tool}]}
-    - name: strict
-      script: {image: IMAGE, command: [sh], source: "set -e; false; touch /made"}
-      outputs: {artifacts: [{name: made, path: /made}]}
-    - name: count
-      inputs:
-        parameters: [{name: shelf}]
-        artifacts: [{name: tool, path: /opt/tools/count, mode: 0755}, {name: absent, path: /absent, optional: true}]
-      container:
-        image: IMAGE
-        command: [sh, -c]
-        args: ['test ! -e /absent && /opt/tools/count "{{workflow.parameters.shop}}/{{inputs.parameters.shelf}}" >/line']
-        env: [{name: UNIT, valueFrom: {secretKeyRef: {name: units, key: unit}}}]
-      outputs: {parameters: [{name: line, valueFrom: {path: /line}}]}
+The annotation `expect` of a definition has the `input` of its run, and what Argo's documentation and source say of the result: its
+`status`, members of its `output`, and texts that are `logged` or `not_logged`.
 """
 
+import json
+import re
 
-def test_an_imported_definition_passes_results_files_and_secrets_between_pods(cluster, pods, image, tmp_path):
-    cluster.serve()
+import pytest
+from support import ROOT, run, until
+from workers import BUSYBOX, ENDED, HOST, create, free_ports
+
+EXPECTED = re.compile(r"^  name: (\S+)\n  annotations:\n    expect: '(.*)'$", re.MULTILINE)
+
+
+def prepare(pods, s3, folder):
+    """Makes the objects that the definitions name."""
     create(pods.namespace, "Secret", "units", stringData={"unit": "boxes"})
-    cluster.quorus("import", "argo", "-", "--to", tmp_path / "to", input=DEFINITION.replace("IMAGE", BUSYBOX))
+    create(pods.namespace, "Secret", "s3", stringData=s3)
+    create(pods.namespace, "Secret", "artifact-repository", stringData={**s3, "S3_BUCKET": "files"})
+    create(pods.namespace, "ServiceAccount", "robot")
+    pods.kubectl("create", "role", "robot", "--verb=create,get,patch,delete", "--resource=jobs,configmaps")
+    pods.kubectl("create", "rolebinding", "robot", "--role=robot", f"--serviceaccount={pods.namespace}:robot")
+    (folder / "given").write_text("on the claim")
+    folder.chmod(0o777)
+    common = {"accessModes": ["ReadWriteOnce"], "storageClassName": pods.namespace}
+    create(pods.namespace, "PersistentVolume", pods.namespace, spec={**common, "capacity": {"storage": "1Mi"}, "hostPath": {"path": str(folder)}})
+    create(pods.namespace, "PersistentVolumeClaim", "data-north", spec={**common, "resources": {"requests": {"storage": "1Mi"}}})
+
+
+@pytest.mark.timeout(1800)
+def test_imported_definitions_have_the_results_of_argo(cluster, pods, s3, image, tmp_path):
+    served, (port,) = tmp_path / "served", free_ports(1)
+    served.mkdir()
+    (served / "page.txt").write_text("served")
+    cluster.spawn("python3", "-m", "http.server", port, f"--bind={HOST}", "--directory", served)
+    cluster.environment["QUORUS_HTTP_ALLOW_PRIVATE"] = f"{HOST}/32"
+    cluster.serve()
+    prepare(pods, s3, served)
+    text = "".join(file.read_text() for file in sorted((ROOT / "deploy/tests/argo").glob("*.yaml")))
+    for word, value in {"IMAGE": BUSYBOX, "SERVER": f"http://{HOST}:{port}", "ENDPOINT": s3["AWS_ENDPOINT_URL"].removeprefix("http://")}.items():
+        text = text.replace(word, value)
+    imported = json.loads(cluster.quorus("import", "argo", "-", "--to", tmp_path / "to", "--quorus-image", image, "-o", "json", input=text, check=False))
+    assert [obstacle["message"] for one in imported["documents"] for obstacle in one.get("obstacles", [])] == ["`daemon` can't be converted"]
     cluster.quorus("apply", "-f", tmp_path / "to/definitions")
-    storage = tmp_path / "files"
-    storage.mkdir()
-    storage.chmod(0o777)
-    files = {"name": "files", "volumeMounts": [{"name": "storage", "mountPath": str(storage)}]}
-    template = {"spec": {"volumes": [{"name": "storage", "hostPath": {"path": str(storage)}}], "containers": [files]}}
-    (tmp_path / "template.json").write_text(json.dumps(template))
-    pods.worker("--template", tmp_path / "template.json", "--files-image", image, "--files", storage, "--profiles", tmp_path / "to/profiles")
-    cluster.quorus("start", "stock", "--id", "stock", "--input", json.dumps({"shop": "$(id)"}))
-    output = cluster.end("stock", "succeeded")["output"]
-    assert (json.loads(output["lines"]), output["strict"]) == (["$(id)/1 boxes", "$(id)/b boxes"], "Failed")
+    pods.worker("--files-image", image, "--files-secret=s3", "--profiles", tmp_path / "to/profiles")
+    cluster.worker("exec")
+
+    expected = {name: json.loads(written.replace("''", "'")) for name, written in EXPECTED.findall(text)}
+    assert len(expected) == text.count("    expect: ") >= 20
+    for name in sorted(expected, key=lambda name: (name == "given-file", name != "no-command")):
+        given = expected[name].pop("input", {})
+        if name == "given-file":
+            given["file_file"] = cluster.end("no-command", "succeeded", 900)["output"]["folder_file"]
+        cluster.quorus("start", name, "--id", name, "--input", json.dumps(given))
+
+    wrong = {}
+    for name, wanted in expected.items():
+        until(f"the run {name} ends", lambda name=name: cluster.describe(name)["status"] in ENDED, 900)
+        ended, log = cluster.describe(name), cluster.logs(name)
+        found = {
+            "status": ended["status"],
+            "output": {member: (ended.get("output") or {}).get(member) for member in wanted.get("output", {})},
+            "logged": [line for line in wanted.get("logged", []) if line in log],
+            "not_logged": [line for line in wanted.get("not_logged", []) if line not in log],
+        }
+        if found != {"status": "succeeded", "output": {}, "logged": [], "not_logged": [], **wanted}:
+            wrong[name] = (found, ended.get("failure"), log)
+    assert not wrong, json.dumps(wrong, indent=1)
+    assert run("kubectl", "get", "jobs", "--namespace", pods.namespace, "--output=name").count("/bad-") == 2

@@ -317,32 +317,6 @@ def test_a_worker_in_a_pod_uses_its_account_and_gives_its_task_back_before_it_is
     until("nothing is left", lambda: not pods.all(), 30)
 
 
-@pytest.fixture
-def s3(cluster, tmp_path):
-    """Starts SeaweedFS with the bucket `files`. Returns the variables that give access to it."""
-    ports, folder = free_ports(8), tmp_path / "weed"
-    folder.mkdir()
-    identity = {"name": "test", "credentials": [{"accessKey": "quorus", "secretKey": "quorus-secret"}], "actions": ["Admin"]}
-    (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
-    flags = [f"-ip={HOST}", f"-ip.bind={HOST}", "-master.telemetry=false", "-filer", "-s3", "-s3.port.iceberg=0", f"-dir={folder}"]
-    flags += ["-master.volumeSizeLimitMB=256", "-volume.max=40", f"-s3.config={folder}/s3.json"]
-    for index, part in enumerate(["master", "volume", "filer", "s3"]):
-        flags += [f"-{part}.port={ports[2 * index]}", f"-{part}.port.grpc={ports[2 * index + 1]}"]
-    server = cluster.spawn("weed", "server", *flags)
-    until("the storage answers", lambda: run("curl", "-sw%{http_code}", f"http://{HOST}:{ports[6]}/status", check=False).endswith("200"))
-    run("curl", "-fs", "-XPOST", f"http://{HOST}:{ports[4]}/buckets/files/")
-    access = {"AWS_ACCESS_KEY_ID": "quorus", "AWS_SECRET_ACCESS_KEY": "quorus-secret", "AWS_ALLOW_HTTP": "true"}
-    access["AWS_ENDPOINT_URL"] = f"http://{HOST}:{ports[6]}"
-    cluster.environment.update(access, QUORUS_FILES="s3://files/quorus")
-    yield access
-    server.kill()
-    server.wait()
-    shutil.rmtree(folder)
-    for port in ports[1::2]:
-        for left in Path("/tmp").glob(f"seaweedfs-*-{port}.sock"):
-            left.unlink()
-
-
 @pytest.mark.timeout(1800)
 def test_a_gibibyte_passes_from_a_command_to_a_pod_in_bounded_memory(cluster, pods, s3, image, tmp_path):
     cluster.serve()

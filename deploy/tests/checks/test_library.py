@@ -1,11 +1,12 @@
-"""The template quorus/kubectl-apply, with a real API server."""
+"""The templates quorus/kubectl and quorus/kubectl-apply, with a real API server."""
 
 import json
 
-from support import run
+from support import run, until
 from workers import BUSYBOX
 
 ODD = "--help 'a' \"b\" \\ $(echo c) ${1 + 1} {{.kind}} é日本\n---\nkind: Secret\n"
+LARGE = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": {"text": "a" * 300_000}}
 
 
 def pod(command, **fields):
@@ -19,6 +20,12 @@ def deployment(command):
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}
 
 
+def failing(naming, command="exit 1"):
+    template = pod(command)
+    template["spec"]["restartPolicy"] = "Never"
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {naming: "fails"}, "spec": {"backoffLimit": 0, "template": template}}
+
+
 def test_kubectl_apply_keeps_values_and_waits_for_its_objects(namespace, cluster):
     cluster.serve()
     cluster.worker("exec")
@@ -29,7 +36,7 @@ def test_kubectl_apply_keeps_values_and_waits_for_its_objects(namespace, cluster
         spec = {"defaults": {"retry": {"max_attempts": 1}}, "steps": [step], "output": "${steps.only.output}"}
         file = cluster.folder / f"{name}.yaml"
         file.write_text(json.dumps({"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": spec}))
-        cluster.quorus("start", "-f", file, "--id", name, "--input", json.dumps(given))
+        cluster.quorus("start", "-f", file, "--id", name, "--input", "-", input=json.dumps(given))
 
     def applied(name, **given):
         start(name, **given)
@@ -65,3 +72,51 @@ def test_kubectl_apply_keeps_values_and_waits_for_its_objects(namespace, cluster
     fails("never-ready", "timed out", manifest=deployment("sleep 3600"), wait_seconds=2)
     fails("context", "--help", manifest=notes, context="--help")
     fails("invalid", "is invalid", manifest={**notes, "metadata": {"name": "--all"}})
+    fails("failed-job", "has failed: Job has reached the specified backoff limit", manifest=failing("name"), wait_for="condition=Complete")
+    fails("generated", "use quorus/kubectl with `action: create`", manifest=failing("generateName"))
+    applied("large", manifest=LARGE)
+    assert get("configmap/large")["data"] == LARGE["data"]
+
+
+def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
+    cluster.serve()
+    cluster.worker("exec", "--concurrency=4")
+
+    def start(name, **given):
+        given["namespace"] = namespace
+        step = {"id": "only", "use": "quorus/kubectl", "with": {key: f"${{input.{key}}}" for key in given}}
+        workflow = {"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": {"steps": [step], "output": "${steps.only.output}"}}
+        (cluster.folder / f"{name}.yaml").write_text(json.dumps(workflow))
+        cluster.quorus("start", "-f", cluster.folder / f"{name}.yaml", "--id", name, "--input", "-", input=json.dumps(given))
+
+    def done(name, **given):
+        start(name, **given)
+        return cluster.end(name, "succeeded")["output"]
+
+    def failure(name, **given):
+        start(name, **given)
+        return cluster.failure(name)
+
+    def jobs():
+        return run("kubectl", "get", "--namespace", namespace, "jobs", "--output=name").split()
+
+    ends = {"action": "create", "until": "status.succeeded > 0", "fail_if": "status.failed > 0"}
+    assert failure("misspelt", manifest=failing("name"), **ends | {"until": "state.done"})["type"] == "InvalidInput"
+    assert not jobs()
+    assert failure("failed", manifest=failing("generateName"), **ends)["type"] == "ObjectFailed"
+    assert len(jobs()) == 1
+    output = done("job", manifest=failing("generateName", "true"), values={"count": "{.status.succeeded}"}, **ends)
+    assert (output["values"], output["object"]["status"]["succeeded"]) == ({"count": "1"}, 1)
+    assert f"job.batch/{output['objects'][0]['name']}" in jobs()
+
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"key": "hidden"}}
+    assert "aGlkZGVu" not in json.dumps(done("secret", action="apply", manifest=secret))
+    assert done("large", action="apply", manifest=LARGE)["object"]["data"] == LARGE["data"]
+    patch = [{"op": "replace", "path": "/data/text", "value": ODD}]
+    assert done("patch", action="patch", patch_type="json", arguments=["configmap", "large"], manifest=patch)["object"]["data"] == {"text": ODD}
+    assert failure("late", action="get", arguments=["secret", "login"], until="has(status.ready)", within="3s")["type"] == "QuorusStepTimeout"
+    start("deleted", action="get", arguments=["configmap", "large"], until="data.text == 'never'")
+    until("it waits", lambda: "`until` is false" in cluster.logs("deleted"))
+    for name in ["delete", "delete-again"]:
+        done(name, action="delete", arguments=["configmap", "large"])
+    assert cluster.failure("deleted")["type"] == "ObjectMissing"

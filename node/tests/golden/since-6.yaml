@@ -141,3 +141,11 @@ api_version: quorus/v1
 kind: Trigger
 metadata: {name: each-end}
 spec: {after: {workflows: [sleeper], status: [failed], each_end: true}, start: {workflow: learns}}
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: contained}
+spec:
+  defaults: {container: {profiles: [{name: team, with: {name: shop}}]}}
+  steps:
+    - {id: look, use: quorus/kubectl, with: {action: get, arguments: [jobs], image: localhost/quorus}}

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorus_import::argo::{Imported, Outcome, files, import, render_obstacle};
+use quorus_import::argo::{IMAGE, Imported, Outcome, files, import_with, render_obstacle};
 use quorus_language::{Diagnostic, render};
 use quorus_proto::v1::Problem;
 use quorus_sdk::exit_code;
@@ -38,12 +38,16 @@ pub(crate) struct Args {
     /// Replace files in that folder that differ
     #[arg(long, requires = "to")]
     overwrite: bool,
+    /// The image of Quorus in your registry. The steps for `resource` and for artifacts in S3 run in it
+    #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
+    quorus_image: String,
 }
 
 pub(crate) fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     let sources: Vec<Source> =
         args.paths.iter().map(|path| source::read(path)).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
-    let imported = import(&sources.iter().map(|source| (source.name.as_str(), source.text.as_str())).collect::<Vec<_>>());
+    let imported =
+        import_with(&sources.iter().map(|source| (source.name.as_str(), source.text.as_str())).collect::<Vec<_>>(), &args.quorus_image);
     let files = files(&imported);
     let count = |is: fn(&Imported) -> bool| imported.iter().filter(|one| is(one)).count();
     let refused = count(|one| !one.obstacles.is_empty());

@@ -59,6 +59,9 @@ pub(crate) enum Command {
     /// Copy the files of the step in a pod; the pods of `quorus worker pod` run it
     #[command(hide = true)]
     Transfer(containers::TransferArgs),
+    /// Do the work of a shipped template; its steps run this
+    #[command(hide = true)]
+    Template { name: executors::library::Name },
     /// Stand in for the programs of an imported workflow: executes tasks of type `replay` by waiting
     Replay {
         #[command(flatten)]
@@ -114,7 +117,7 @@ struct Signals {
 impl Command {
     /// False for the commands that workers start themselves.
     pub(crate) fn asks_a_cluster(&self) -> bool {
-        !matches!(self, Self::Guard(_) | Self::Transfer(_))
+        !matches!(self, Self::Guard(_) | Self::Transfer(_) | Self::Template { .. })
     }
 }
 
@@ -141,6 +144,10 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             Ok(())
         }
         Command::Transfer(args) => Box::pin(containers::transfer(args, signals)).await,
+        Command::Template { name } => {
+            let ended = signals.stop.run_until_cancelled(Box::pin(executors::library::run(name))).await;
+            ended.ok_or_else(|| Failure::error("stopped"))?.map_err(|failure| Failure::new(failure.0 as u8, failure.1))
+        }
         Command::Replay { common, time_scale } => {
             if !time_scale.is_finite() || time_scale < 0.0 {
                 return Err(Failure::usage(format!("--time-scale is {time_scale}, expected 0 or more")));

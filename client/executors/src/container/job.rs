@@ -1,15 +1,17 @@
 //! What to run for a task: its input, checked against the rules of the operator. The same for containers and pods.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use quorus_engine::{container_cpu, container_memory};
+use quorus_engine::{STDIN_VARIABLE, container_cpu, container_memory};
 use quorus_proto::v1::Task;
 use quorus_sdk::TaskError;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::images::{ImagePattern, is_image};
+use super::paths::{Paths, is_below};
+use super::profiles::Wanted;
 use super::volumes::{NAMESPACE_LABEL, RUN_ID_LABEL, RUN_LABEL, STEP_LABEL};
 use crate::results::{self, Results};
 use crate::{
@@ -20,7 +22,7 @@ use crate::{
 
 /// The folder in the container that has `in` and `out`.
 pub(super) const FOLDER: &str = "/quorus";
-/// The folder in the container for the results that name no path. The others must be below [`TMP`], which a pod can share.
+/// The folder in the container for the results that name no path.
 pub(super) const RESULTS_FOLDER: &str = "/quorus/results";
 pub(super) const TMP: &str = "/tmp";
 /// The label with the idempotency key of the step.
@@ -56,10 +58,10 @@ pub(super) struct Input {
     workdir: Option<String>,
     cpu: Option<Value>,
     memory: Option<Value>,
-    files: Option<Files>,
+    files: Option<Value>,
     #[serde(default)]
     results: Results,
-    profiles: Option<Vec<String>>,
+    profiles: Option<Vec<Value>>,
     volume: Option<String>,
     interpreter: Option<Interpreter>,
     stop_on_error: Option<bool>,
@@ -93,10 +95,11 @@ pub(super) struct Job {
     pub(super) names_cpu_limit: bool,
     pub(super) names_memory_limit: bool,
     pub(super) results: Results,
-    pub(super) profiles: Vec<String>,
+    pub(super) profiles: Vec<Wanted>,
     /// Where the volume of the run is mounted.
     pub(super) volume: Option<String>,
     pub(super) files: Files,
+    pub(super) paths: Paths,
     /// True if the container gets `in/` and `out/`, even if they stay empty.
     pub(super) has_folder: bool,
     pub(super) allows_cut: bool,
@@ -135,22 +138,19 @@ impl Job {
         if input.workdir.as_ref().is_some_and(|workdir| !workdir.starts_with('/')) {
             return Err(TaskError::invalid_input("`workdir` must be an absolute path in the container"));
         }
-        if let Some((name, _)) = input
-            .results
-            .paths(Path::new(RESULTS_FOLDER))
-            .into_iter()
-            .find(|(_, path)| !is_below(path, TMP) && !is_below(path, RESULTS_FOLDER))
-        {
-            return Err(TaskError::invalid_input(format!(
-                "`results.{name}.path` must be below {TMP}; without `path`, the file is $QUORUS_RESULTS/{name}"
-            )));
-        }
         let is_mount_path =
             |path: &String| is_below(Path::new(path), "/") && !Path::new(path).starts_with(FOLDER) && !path.contains([':', ',']);
         if !input.volume.iter().all(is_mount_path) {
             return Err(TaskError::invalid_input(format!(
                 "`volume` must be an absolute path outside of {FOLDER}, such as /work, without `:` and `,`"
             )));
+        }
+        let (has_folder, results) = (input.files.is_some(), input.results.paths(Path::new(RESULTS_FOLDER)));
+        let (files, paths) = Paths::read(input.files.unwrap_or_default(), results, input.volume.as_deref())?;
+        let profiles = Wanted::all(input.profiles)?;
+        if let Some(profile) = profiles.iter().find(|profile| profile.with.values().filter_map(Value::as_str).any(has_secret)) {
+            let why = "has a secret, which all who list containers could read: hand it over with `env`";
+            return Err(TaskError::invalid_input(format!("the `with` of the profile `{}` {why}", profile.name)));
         }
         let (cpu_request, cpu) =
             resource("cpu", input.cpu.as_ref(), (container_cpu, cores), rules.cpu_max, "a number of cores, such as 2 or 0.5")?;
@@ -180,10 +180,11 @@ impl Job {
             names_cpu_limit: names_limit(input.cpu.as_ref()),
             names_memory_limit: names_limit(input.memory.as_ref()),
             results: input.results,
-            profiles: input.profiles.unwrap_or_default(),
+            profiles,
             volume: input.volume,
-            has_folder: input.files.is_some(),
-            files: input.files.unwrap_or_default(),
+            has_folder,
+            files,
+            paths,
             allows_cut: input.allow_truncated,
         })
     }
@@ -250,11 +251,6 @@ fn check_image(image: &str, rules: &Rules) -> Result<(), TaskError> {
     }
     let allowed = rules.images.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     Err(refused("ImageNotAllowed", format!("the worker does not allow the image {image}; its `--allow-image` has {allowed}")))
-}
-
-fn is_below(path: &Path, folder: &str) -> bool {
-    path.strip_prefix(folder)
-        .is_ok_and(|rest| rest.file_name().is_some() && rest.components().all(|part| matches!(part, Component::Normal(_))))
 }
 
 /// How an amount is read and shown.
@@ -365,6 +361,9 @@ fn environment(task: &Task, input: &Input) -> Result<BTreeMap<String, String>, T
         }
         if value.is_null() {
             env.remove(name);
+        } else if name == STDIN_VARIABLE && value.is_object() {
+            check_word("with", &value.to_string())?;
+            env.insert(name.clone(), value.to_string());
         } else {
             env.insert(name.clone(), word(&format!("env.{name}"), value)?);
         }
@@ -399,7 +398,9 @@ pub(super) mod tests {
             (json!({"image": "debian", "env": {"A*": 1}}), "InvalidInput: `env` has the name"),
             (json!({"image": "debian", "env": {"A": "a".repeat(200_000)}}), "InvalidInput: `env.A` is longer"),
             (json!({"image": "debian", "workdir": "app"}), "InvalidInput: `workdir`"),
-            (json!({"image": "debian", "results": {"a": {"path": "/tmp/../etc/a"}}}), "InvalidInput: `results.a.path` must be below /tmp"),
+            (json!({"image": "debian", "results": {"a": {"path": "/tmp/../etc/a"}}}), "InvalidInput: `results.a.path` must be an absolute"),
+            (json!({"image": "debian", "results": {"a": {"path": "/a"}}}), "InvalidInput: `results.a.path` must be in a folder"),
+            (json!({"image": "debian", "profiles": [{"name": "p", "with": {"a": "s3cret"}}]}), "InvalidInput: the `with` of the profile"),
             (json!({"image": "debian", "volume": "/work:ro"}), "InvalidInput: `volume`"),
             (json!({"image": "debian", "cpu": {"request": 2, "limit": 1}}), "InvalidInput: `cpu.request` is 2, more than"),
             (json!({"image": "debian", "memory": {"request": "2GiB"}}), "ResourcesNotAllowed"),

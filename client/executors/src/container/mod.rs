@@ -3,9 +3,9 @@
 //!
 //! | | pure | acts |
 //! |---|---|---|
-//! | both | `job.rs`, `images.rs`, `profiles.rs`: what to run. `phase.rs`: what a state means | `attempt.rs`, `logs.rs`, `folder.rs`, `volumes.rs` |
+//! | both | `job.rs`, `images.rs`, `paths.rs`, `profiles.rs`, `parameters.rs`: what to run. `phase.rs`: what a state means | `attempt.rs`, `logs.rs`, `folder.rs`, `volumes.rs` |
 //! | podman, Docker | `engine/format.rs` | `engine/mod.rs`, `engine/guard.rs` |
-//! | Kubernetes | `pods/template.rs`, `pods/manifest.rs`, `pods/status.rs`, `pods/claims.rs`, `pods/stamped.rs` | `pods/mod.rs`, `pods/api.rs`, `pods/events.rs`, `pods/upkeep.rs`, `pods/transfer.rs` |
+//! | Kubernetes | `pods/template.rs`, `pods/manifest.rs`, `pods/mounts.rs`, `pods/status.rs`, `pods/claims.rs`, `pods/stamped.rs` | `pods/mod.rs`, `pods/api.rs`, `pods/events.rs`, `pods/upkeep.rs`, `pods/transfer.rs` |
 //!
 //! Invariants:
 //! - The name of a container follows from its task, and an attempt looks for it before it creates one. So neither a restart
@@ -20,6 +20,8 @@ mod folder;
 mod images;
 mod job;
 mod logs;
+mod parameters;
+mod paths;
 mod phase;
 mod pods;
 mod profiles;

@@ -74,10 +74,23 @@ impl Source {
             let copied = read_unchanged(&self.root, &self.metadata, |file| io::copy(file, to).map(drop));
             return copied.map_err(|error| FileError::local("read", &self.root, &error));
         }
+        self.pack(Path::new(""), to)
+    }
+
+    /// The relative path of each entry of a folder, and what it is.
+    pub(super) fn entries(&self) -> &[(PathBuf, Metadata)] {
+        &self.entries
+    }
+
+    /// Writes a tar file in which it has this name. Without one, the entries of a folder are at the top.
+    pub(super) fn pack(&self, name: &Path, to: &mut impl Write) -> Result<(), FileError> {
         let mut builder = tar::Builder::new(to);
+        if !name.as_os_str().is_empty() {
+            append(&mut builder, &self.root, name, &self.metadata).map_err(|error| FileError::local("read", &self.root, &error))?;
+        }
         for (path, metadata) in &self.entries {
             let whole = self.root.join(path);
-            append(&mut builder, &whole, path, metadata).map_err(|error| FileError::local("read", &whole, &error))?;
+            append(&mut builder, &whole, &name.join(path), metadata).map_err(|error| FileError::local("read", &whole, &error))?;
         }
         builder.finish().map_err(|error| FileError::local("read", &self.root, &error))
     }
@@ -117,9 +130,12 @@ fn read_unchanged(path: &Path, seen: &Metadata, read: impl FnOnce(&mut io::Take<
 
 /// Unpacks a tar file into a folder, which must not exist.
 pub(super) fn unpack(archive: &Path, root: &Path) -> Result<(), FileError> {
+    unpack_from(BufReader::new(File::open(archive).map_err(|error| FileError::local("read", archive, &error))?), root)
+}
+
+pub(super) fn unpack_from(archive: impl Read, root: &Path) -> Result<(), FileError> {
     let damaged = |error: io::Error| FileError::new(FileErrorKind::FileDamaged, format!("the folder is no valid tar file: {error}"));
-    let file = File::open(archive).map_err(|error| FileError::local("read", archive, &error))?;
-    let mut archive = tar::Archive::new(BufReader::new(file));
+    let mut archive = tar::Archive::new(archive);
     fs::create_dir(root).map_err(|error| FileError::local("make", root, &error))?;
     let mut links = Vec::new();
     for entry in archive.entries().map_err(damaged)? {
@@ -128,6 +144,10 @@ pub(super) fn unpack(archive: &Path, root: &Path) -> Result<(), FileError> {
         let whole = root.join(&path);
         let unwritable = |error: io::Error| FileError::local("write", &whole, &error);
         let kind = entry.header().entry_type();
+        // `git archive` notes its commit in such an entry.
+        if kind.is_pax_global_extensions() {
+            continue;
+        }
         if kind.is_dir() {
             fs::create_dir_all(&whole).map_err(unwritable)?;
             continue;

@@ -85,6 +85,11 @@ impl Files {
         storage.map(Some).ok_or_else(|| FileError::new(FileErrorKind::StorageUnavailable, remedy))
     }
 
+    /// True if `out` has this name, or a pattern for it.
+    pub(crate) fn has_output(&self, name: &str) -> bool {
+        self.outputs_among(&BTreeSet::from([name.to_owned()])).iter().any(|found| found.as_deref() == Ok(name))
+    }
+
     pub(super) fn check_outputs(&self) -> Result<(), FileError> {
         check_count(self.outputs.len())?;
         let mut seen = BTreeSet::new();

@@ -7,7 +7,8 @@
 //!
 //! The cluster sees only a [`StoredFile`] in the output of one step, and in the input of the next.
 //!
-//! - `declared.rs` is what a step names in `with.files`. `storage.rs` fetches its inputs and stores its outputs.
+//! - `declared.rs` is what a step names in `with.files`. `storage.rs` fetches its inputs and stores the outputs that `made.rs` finds.
+//! - `bucket.rs` copies files from and to the places in S3 that a workflow names.
 //! - `transfer.rs` moves the bytes. `archive.rs` turns a folder into a tar file, and back.
 //! - `runs.rs` lists and deletes the files of runs. `whole_log.rs` keeps a log that nodes cut.
 //! - `from_node.rs` fetches a file through the cluster, for people without access to the storage.
@@ -18,9 +19,11 @@
 //! - Of a URL, only the last four parts count. So a worker reads nothing but its own storage, wherever that is mounted.
 
 mod archive;
+pub(crate) mod bucket;
 mod declared;
 mod error;
 mod from_node;
+mod made;
 mod runs;
 mod step_folder;
 mod storage;
@@ -32,6 +35,7 @@ mod whole_log;
 pub use declared::{Files, NAME_BYTES_MAX, OUTPUTS_MAX, StoredFile};
 pub use error::{FileError, FileErrorKind};
 pub use from_node::fetch_from_node;
+pub(crate) use made::Made;
 pub use runs::{Origin, RunFiles, StoredRun};
 pub(crate) use step_folder::StepFolder;
 pub use storage::Storage;

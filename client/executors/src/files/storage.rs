@@ -1,17 +1,11 @@
 //! A storage, and the way of a step's files to it and from it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs, io,
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
 
 use object_store::{ObjectStore, path::Path as Location};
 
 use super::{
-    FileError, FileErrorKind, Files, IN, OUT, Origin, StoredFile,
+    FileError, FileErrorKind, Files, IN, Made, OUT, Origin, StoredFile,
     archive::{self, Source},
     transfer::blocking,
 };
@@ -21,8 +15,6 @@ const LOG: &str = "quorus_client::files::storage";
 
 /// Pauses before an output is sent again, in seconds. The work of the step is done, so it is worth waiting for the storage.
 const PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
-/// How many entries of `out/` an error lists.
-const ENTRIES_SHOWN: usize = 10;
 
 /// A folder or an S3 storage for the files of steps. Clones are cheap.
 #[derive(Clone)]
@@ -89,7 +81,8 @@ impl Storage {
     /// Stores the outputs that a step has left in `out/` of its folder. If one is missing or refused, none is stored.
     /// While the storage is unavailable, this tries again for a minute.
     pub async fn store_outputs(&self, origin: &Origin, files: &Files, folder: &Path) -> Result<BTreeMap<String, StoredFile>, FileError> {
-        self.store_outputs_with(origin, files, folder, false, &|problem| tracing::warn!(target: LOG, problem, "storing outputs")).await
+        let report = |problem| tracing::warn!(target: LOG, problem, "storing outputs");
+        self.store_outputs_with(origin, files, Made::in_folder(folder), false, &report).await
     }
 
     /// Like [`Storage::store_outputs`]. If the command `has_failed`, outputs may be missing, and those that are refused
@@ -98,15 +91,15 @@ impl Storage {
         &self,
         origin: &Origin,
         files: &Files,
-        folder: &Path,
+        made: Made,
         has_failed: bool,
         report: &(dyn Fn(String) + Sync),
     ) -> Result<BTreeMap<String, StoredFile>, FileError> {
         files.check_outputs()?;
-        let (files, out) = (files.clone(), folder.join(OUT));
+        let files = files.clone();
         let mut stored = BTreeMap::new();
         let mut sources = Vec::new();
-        for output in blocking(move || outputs(&files, &out, has_failed)).await? {
+        for output in blocking(move || made.outputs(&files, has_failed)).await? {
             match output {
                 Err(error) if has_failed => report(format!("an output of the failed command is not kept: {error}")),
                 output => sources.push(output?),
@@ -141,6 +134,11 @@ impl Storage {
         Err(FileError::new(FileErrorKind::StorageUnavailable, format!("the storage {} is gone; is its disk mounted?", folder.display())))
     }
 
+    /// A whole bucket, whose keys are paths of this storage.
+    pub(super) fn of_bucket(store: Arc<dyn ObjectStore>, name: &str) -> Self {
+        Self { store, prefix: Location::ROOT, url: format!("s3://{name}").into() }
+    }
+
     pub(super) fn location(&self, key: &str) -> Result<Location, FileError> {
         Location::parse(format!("{}/{key}", self.prefix)).map_err(|error| FileError::new(FileErrorKind::FileRefused, error.to_string()))
     }
@@ -169,35 +167,6 @@ where
         fs::rename(&fetched, &path).map_err(|error| FileError::local("write", &path, &error))
     })
     .await
-}
-
-/// The name and the content of an output, or why it can't be stored.
-type Output = Result<(String, Source), FileError>;
-
-fn outputs(files: &Files, out: &Path, has_failed: bool) -> Result<Vec<Output>, FileError> {
-    if files.outputs.is_empty() {
-        return Ok(Vec::new());
-    }
-    if out.is_symlink() {
-        return Err(FileError::new(FileErrorKind::FileRefused, format!("the step has replaced its folder {OUT}/ by a link")));
-    }
-    let entries = match fs::read_dir(out) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
-        entries => entries.and_then(|entries| entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()),
-    };
-    let entries = entries.map_err(|error| FileError::local("read", out, &error))?;
-    let output = |name: String| {
-        if !entries.contains(&name) {
-            let found: Vec<&str> = entries.iter().take(ENTRIES_SHOWN).map(String::as_str).collect();
-            let found = if found.is_empty() { "is empty".to_owned() } else { format!("has {}", found.join(", ")) };
-            return Err(FileError::new(FileErrorKind::OutputMissing, format!("the step did not make {OUT}/{name}; {OUT}/ {found}")));
-        }
-        let source = Source::read(&out.join(&name)).map_err(|error| error.about(OUT, &name))?;
-        Ok((name, source))
-    };
-    let names =
-        files.outputs_among(&entries).into_iter().filter(|name| !has_failed || name.as_ref().map_or(true, |name| entries.contains(name)));
-    Ok(names.map(|name| name.and_then(output)).collect())
 }
 
 /// Makes `in/` and `out/` in the folder of a step.

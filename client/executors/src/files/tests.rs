@@ -191,7 +191,8 @@ async fn a_failed_command_keeps_its_report_beside_outputs_that_are_refused() {
     symlink("/etc/passwd", fixture.path("make/out/link")).unwrap();
     let (files, told) = (outputs(&["*.png", "link", "tests.xml", "absent"]), std::sync::Mutex::new(Vec::new()));
     let report = |problem| told.lock().unwrap().push(problem);
-    let stored = fixture.storage.store_outputs_with(&origin(), &files, &fixture.path("make"), true, &report).await.unwrap();
+    let stored =
+        fixture.storage.store_outputs_with(&origin(), &files, Made::in_folder(&fixture.path("make")), true, &report).await.unwrap();
     assert!(stored.contains_key("tests.xml") && stored.contains_key("shot-000.png"), "{stored:?}");
     let told = told.into_inner().unwrap();
     assert_eq!(told.len(), 3, "{told:?}");
@@ -256,7 +257,11 @@ async fn an_output_waits_for_a_storage_that_is_down() {
     assert_eq!(fixture.store(&["a"]).await.unwrap_err().kind, StorageUnavailable);
 
     let mount = |_: String| fs::rename(fixture.path("unmounted"), fixture.path("storage")).unwrap();
-    let files = fixture.storage.store_outputs_with(&origin(), &outputs(&["a"]), &fixture.path("make"), false, &mount).await.unwrap();
+    let files = fixture
+        .storage
+        .store_outputs_with(&origin(), &outputs(&["a"]), Made::in_folder(&fixture.path("make")), false, &mount)
+        .await
+        .unwrap();
     assert_eq!(fs::read(in_storage(&files["a"])).unwrap(), b"1");
 }
 

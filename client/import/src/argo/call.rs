@@ -7,16 +7,18 @@ use serde_json::{Map, json};
 use super::{
     Refusal,
     document::{At, steps_of},
-    expression, http,
+    expression,
     loops::is_loop,
     recursion::DEPTH_MAX,
-    scope::{File, MOUNT, PROFILES, Scope, global_parameter},
-    template::{Body, Converter, OF_ARTIFACT, fixed, grouped, is_single, member_of},
+    remote,
+    scope::{CALL, File, MOUNT, Scope, global_parameter},
+    template::{Body, Converter, OF_ARTIFACT, fixed, grouped, is_pod, is_single, member_of},
     text::{Text, embedded},
 };
 
 /// The fields of an artifact in `arguments`.
-pub(super) const OF_ARGUMENT: &str = "name from fromExpression raw http optional subPath archive";
+pub(super) const OF_ARGUMENT: &str = "name from fromExpression raw http s3 optional subPath archive";
+const POD_NAME: &str = "pod.name";
 
 impl<'d> Converter<'_, 'd> {
     /// The inputs of a template, from the arguments of `caller` and from its own defaults. With `keeps_defaults`, fixed ones are left
@@ -36,6 +38,13 @@ impl<'d> Converter<'_, 'd> {
             caller.refusal(format!("the input `{}` of `{}` gets no value", input.name(), template.name()), "add it to `arguments`")
         };
         let (mut inputs, mut declared, mut left) = (Scope::new(scope.unit), template.list("inputs.parameters"), Vec::new());
+        inputs.is_in_loop = scope.is_in_loop;
+        let named = self.pod_name(template, caller, scope).map(|name| {
+            let mut scope = scope.clone();
+            [&mut scope, &mut inputs].into_iter().for_each(|scope| drop(scope.values.insert(POD_NAME.to_owned(), name.clone())));
+            scope
+        });
+        let scope = named.as_ref().unwrap_or(scope);
         // A default can read the other inputs.
         declared.sort_by_key(|parameter| parameter.has_tag() && !parameters.contains_key(&parameter.name()));
         for parameter in declared {
@@ -60,7 +69,7 @@ impl<'d> Converter<'_, 'd> {
             });
             inputs.values.insert(variable, parameter.pass(value));
         }
-        left.iter().for_each(|variable| drop(inputs.values.remove(variable)));
+        left.iter().map(String::as_str).chain([POD_NAME]).for_each(|variable| drop(inputs.values.remove(variable)));
         for artifact in template.list("inputs.artifacts") {
             match artifacts.get(&artifact.name()) {
                 Some(given) => drop(inputs.files.insert(artifact.name(), given.pass(file(given, scope)))),
@@ -69,6 +78,15 @@ impl<'d> Converter<'_, 'd> {
             }
         }
         inputs
+    }
+
+    /// What `{{pod.name}}` stands for in the inputs of a container. They are computed before there is a pod.
+    fn pod_name(&mut self, template: &At<'_>, caller: &At<'_>, scope: &Scope<'_>) -> Option<Text> {
+        let reads = |at: &Option<At<'_>>| at.as_ref().is_some_and(|at| at.value.to_string().contains(POD_NAME));
+        let in_command = reads(&template.get("container")) || reads(&template.get("script"));
+        let at = [caller.get("arguments"), template.get("inputs")].into_iter().find(reads)?.filter(|_| is_pod(template) && !in_command)?;
+        self.note(&at, "`{{pod.name}}` becomes a name that only this step has, in all its attempts; its pod has another one");
+        Some(Text::computed(scope.unique(&scope.unit.new_id(&format!("pod-{}", caller.name())))))
     }
 
     /// The one step for a call of a template. `caller` is a step, a task or a hook.
@@ -90,6 +108,8 @@ impl<'d> Converter<'_, 'd> {
     /// The step that uses a template with these inputs.
     pub(super) fn use_of(&mut self, template: &At<'d>, inputs: &Scope<'_>, caller: &At<'_>, name: &str) -> Result<Body, Refusal> {
         let (signature, id, mut with) = (self.signature(template, caller)?, inputs.unit.new_id(name), Map::new());
+        let mut inputs = inputs.clone();
+        let downloads = self.downloads(template, &mut inputs);
         for (variable, value) in &inputs.values {
             with.insert(member_of(variable.trim_start_matches("inputs.")), value.written());
         }
@@ -97,19 +117,19 @@ impl<'d> Converter<'_, 'd> {
             let is_own = template.list("inputs.artifacts").iter().any(|artifact| artifact.name() == *name && has_content(artifact));
             let (File::Stored(expression), false) = (file, is_own) else {
                 return Err(caller.refusal(
-                    format!("the file `{name}` has `raw`, `http` or a `subPath`, and so can't be given to a template"),
+                    format!("the file `{name}` has `raw` or a `subPath`, or replaces the template's own, and so can't be given to it"),
                     "pass its text as a parameter, or the whole folder",
                 ));
             };
             with.insert(member_of(&format!("artifacts.{name}")), embedded(expression).into());
         }
         for global in &signature.globals {
-            if let (PROFILES, Some(_)) = (global.as_str(), &self.settings) {
-                with.extend(self.workflow_profile().map(|profile| (global_parameter(global), json!([profile]))));
+            if global == CALL {
+                with.insert(global_parameter(global), embedded(&inputs.unique(&id)).into());
                 continue;
             }
             if let (Some(mount), Some(_)) = (global.strip_prefix(MOUNT), &self.settings) {
-                with.insert(global_parameter(global), self.mount_profile(mount).into());
+                with.insert(global_parameter(global), self.mount_profile(mount, &inputs));
                 continue;
             }
             let value: Result<Text, _> = inputs.global(global).ok_or_else(|| {
@@ -129,18 +149,21 @@ impl<'d> Converter<'_, 'd> {
             step["with"] = with.into();
         }
         let outputs = signature.outputs.into_iter().map(|(key, member)| (key, format!("steps.{id}.output.{member}")));
-        Ok(Body { outputs: outputs.collect(), steps: vec![step] })
+        Ok(remote::between(downloads, Body { outputs: outputs.collect(), steps: vec![step] }, Vec::new(), (inputs.unit, name)))
     }
 }
 
 /// True for an artifact that has its text or its address.
 pub(super) fn has_content(artifact: &At<'_>) -> bool {
-    artifact.get("raw").or_else(|| artifact.get("http")).is_some()
+    let has = |keys: &[&str]| keys.iter().any(|key| artifact.get(key).is_some());
+    has(&["raw", "http", "s3"]) && !has(&["from", "fromExpression"])
 }
 
 /// The file of such an artifact.
 pub(super) fn content(artifact: &At<'_>, scope: &Scope<'_>) -> Result<File, Refusal> {
-    artifact.get("raw").map_or_else(|| http::file(artifact, scope), |raw| Ok(File::Raw(scope.text(&raw.need("data")?)?)))
+    artifact
+        .get("raw")
+        .map_or_else(|| remote::file(artifact, scope).map(File::Remote), |raw| Ok(File::Raw(scope.text(&raw.need("data")?)?)))
 }
 
 /// The file that an argument or an output names.

@@ -23,6 +23,8 @@ const BEFORE_COMMAND: &str = "then do else elif if while until ! { time exec eva
 /// A script with one of these words may depend on being a file.
 const NEEDS_FILE: &str = "$0 ${0 BASH_SOURCE __file__ __FILE__ __filename __dirname require.main multiprocessing inspect";
 
+pub(super) const NEEDS_COMMAND: &str = "write the entry point of the image in `command`";
+
 /// What a shell has to do around the command, because Argo does it in other containers of the pod.
 #[derive(Clone, Default)]
 pub(super) struct Around {
@@ -95,8 +97,8 @@ impl Converter<'_, '_> {
         let written = |list: &[Text]| list.iter().map(Text::written).collect::<Value>();
         if command.is_empty() {
             if !around.is_empty() || container.get("source").is_some() || arguments.iter().any(Text::needs_shell) {
-                let message = "files, results, scripts and the values of a pod need to know the entry point of the image";
-                return Err(container.refusal(message, "write it in `command`"));
+                let message = "a shell has to run around this container, for its `result`, a script, an input or a value of its pod";
+                return Err(container.refusal(message, NEEDS_COMMAND));
             }
             if has_pasted_code(&arguments) {
                 self.note(

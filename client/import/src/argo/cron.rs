@@ -24,7 +24,7 @@ impl<'d> Converter<'_, 'd> {
     /// The workflow and the input for a `CronWorkflow` that only starts a WorkflowTemplate with its own arguments. It needs no workflow of
     /// its own, which would not share the lock of that template.
     pub(super) fn start_of_template(&mut self, settings: &Settings<'d>) -> Option<(String, Map<String, Value>)> {
-        let [own, template] = settings.0.as_slice() else { return None };
+        let [own, template] = settings.specs.as_slice() else { return None };
         let interface = self.definitions.interfaces.borrow().get(&template.document.position)?.clone();
         let changes_nothing = |(key, value): (&String, &Value)| match key.as_str() {
             "workflowTemplateRef" => true,
@@ -62,7 +62,7 @@ impl<'d> Converter<'_, 'd> {
 
     /// Adds a schedule for each pattern.
     pub(super) fn schedules(&mut self, mut metadata: Value, workflow: &str, input: Map<String, Value>) -> Result<(), Refusal> {
-        const LEFT_OUT: &str = "successfulJobsHistoryLimit failedJobsHistoryLimit workflowMetadata";
+        const LEFT_OUT: &str = "successfulJobsHistoryLimit failedJobsHistoryLimit workflowMetadata podGC ttlStrategy";
         let cron = self.document.root().need("spec")?;
         cron.allow(&format!("workflowSpec schedule schedules timezone concurrencyPolicy startingDeadlineSeconds suspend {LEFT_OUT}"));
         self.leave_out(&cron, LEFT_OUT);

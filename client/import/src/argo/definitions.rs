@@ -43,6 +43,8 @@ pub(super) struct Definitions<'d> {
     pub(super) mounts: RefCell<Registry>,
     /// How many templates are being converted, each for a call in the one before.
     pub(super) depth: Cell<usize>,
+    /// The image of Quorus.
+    pub(super) image: &'d str,
 }
 
 /// Gives equal values one name, and different values different names.
@@ -69,8 +71,8 @@ impl Registry {
 }
 
 impl<'d> Definitions<'d> {
-    pub(super) fn new(documents: &'d [Document]) -> Self {
-        let mut definitions = Self { names: vec![String::new(); documents.len()], ..Self::default() };
+    pub(super) fn new(documents: &'d [Document], image: &'d str) -> Self {
+        let mut definitions = Self { names: vec![String::new(); documents.len()], image, ..Self::default() };
         for document in documents {
             definitions.by_name.entry((document.kind(), document.argo_name().to_owned())).or_default().push(document);
         }

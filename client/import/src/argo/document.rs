@@ -275,13 +275,13 @@ impl<'d> At<'d> {
 /// What to write in place of a field that is not converted.
 fn remedy(field: &str) -> &'static str {
     match field {
-        "resource" => "use the template `quorus/kubectl-apply`, or run kubectl in a container",
-        "daemon" | "readinessProbe" => "run the service as a sidecar in the profile of the steps that need it, or as a Deployment",
+        "daemon" => "run the service as a sidecar in the profile of the steps that need it, or as a Deployment",
         "memoize" => "Quorus has no cache of steps; let the command look for its earlier result",
         "http" => "send the file in the command, or in an `http` step",
         "git" => "fetch the files in a step before, with the template `quorus/git-checkout`",
-        "s3" | "gcs" | "oss" | "azure" | "hdfs" | "artifactory" => {
-            "only files between steps are converted; let the command read or write the storage, or use an `http` step with `auth`"
+        "zip" => "use `tar` or `none`, or let the command pack and unpack the file",
+        "gcs" | "oss" | "azure" | "hdfs" | "artifactory" => {
+            "only files between steps and in S3 are converted; let the command read or write the storage, or use an `http` step with `auth`"
         }
         "plugin" | "executorPlugins" | "data" => "write a worker for it, or a template",
         "hooks" | "expression" => "use `finally`, a step with `run_on`, or a Notifier",

@@ -136,7 +136,7 @@ impl<'d> Converter<'_, 'd> {
         for artifact in template.list("outputs.artifacts") {
             let file = call::file(&artifact, scope).and_then(|file| match file {
                 File::Stored(file) => Ok(file),
-                _ => Err(artifact.refusal("a file with `raw`, `http` or a `subPath` can't be an output", "let a step write it")),
+                _ => Err(artifact.refusal("a file with `raw`, `http`, `s3` or a `subPath` can't be an output", "let a step write it")),
             });
             outputs.insert(format!("artifacts.{}", artifact.name()), artifact.pass(file));
         }

@@ -1,14 +1,14 @@
-//! Converts `http`: the template, and the input artifact.
+//! Converts the template `http`.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     Refusal,
     document::At,
     expression::{self, STATUS_CODE},
-    scope::{File, Scope},
+    scope::Scope,
     template::{Body, Converter, fixed, grouped, number},
-    text::{Piece, Text, embedded},
+    text::{Text, embedded},
 };
 
 impl Converter<'_, '_> {
@@ -50,50 +50,4 @@ impl Converter<'_, '_> {
         ];
         Ok(grouped(Body { steps, outputs }, group))
     }
-
-    /// The steps that download the input files of a template which have an address. Afterwards, `scope` has their outputs as these files.
-    pub(super) fn downloads(&mut self, template: &At<'_>, scope: &mut Scope<'_>) -> Vec<Value> {
-        let (mut steps, unit) = (Vec::new(), scope.unit);
-        for (name, file) in &mut scope.files {
-            let File::Remote(url) = file else { continue };
-            let id = unit.new_id(&format!("download-{name}"));
-            self.note(
-                template,
-                format!("`quorus/download` fetches `{name}`, which needs a worker for commands with `curl`; it unpacks no archive"),
-            );
-            steps.push(json!({"id": id, "use": "quorus/download", "with": {"url": url.written()}}));
-            *file = File::Stored(format!("steps.{id}.output.file"));
-        }
-        steps
-    }
-}
-
-/// The file of an artifact that has `http`.
-pub(super) fn file(artifact: &At<'_>, scope: &Scope<'_>) -> Result<File, Refusal> {
-    const HINT: &str = "fetch the file in a step before, with the template `quorus/download`";
-    let http = artifact.need("http")?;
-    http.only("url")?;
-    let url = scope.text(&http.need("url")?)?;
-    let is_packed = match (artifact.get("archive").filter(|archive| *archive.value != json!({})), url.0.last()) {
-        (Some(archive), _) => archive.get("none").is_none(),
-        (None, Some(Piece::Literal(end))) => ["tgz", "tar.gz", "tarball"].iter().any(|sign| end.contains(sign)),
-        (None, _) => true,
-    };
-    if is_packed {
-        return Err(http.refusal("this may be an archive, which Argo unpacks", &format!("say `archive: {{none: {{}}}}`, or {HINT}")));
-    }
-    if artifact.is_true("optional") {
-        return Err(http.refusal("a download can't be optional", HINT));
-    }
-    Ok(File::Remote(url))
-}
-
-/// A body whose steps begin after the downloads, as one step.
-pub(super) fn after_downloads(downloads: Vec<Value>, mut body: Body, id: String) -> Body {
-    let needs: Value = downloads.iter().map(|step| step["id"].clone()).collect();
-    for step in body.steps.iter_mut().filter(|step| step.get("needs").is_none()) {
-        step["needs"] = needs.clone();
-        *step = super::graph::in_reading_order(step.take());
-    }
-    grouped(Body { steps: [downloads, body.steps].concat(), ..body }, id)
 }

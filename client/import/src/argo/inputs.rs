@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::{
     call,
     document::At,
-    scope::{ALL_PARAMETERS, File, SCHEDULED_TIME, Scope, Unit, global_parameter, status},
+    scope::{ALL_PARAMETERS, CALL, File, SCHEDULED_TIME, Scope, Unit, global_parameter, status},
     settings::Settings,
     template::{Converter, OF_ARTIFACT, fixed_first, member_of, property, schema},
     text::{Text, quoted},
@@ -77,6 +77,7 @@ impl<'d> Converter<'_, 'd> {
         let (mut unit, mut interface) = (Unit::of_workflow(self.document.is_library()), Interface::default());
         let scheduled = format!("input.?{}.orValue(run.started_at.format('%Y-%m-%dT%H:%M:%SZ'))", global_parameter(SCHEDULED_TIME));
         unit.set(SCHEDULED_TIME, Text::computed(scheduled));
+        unit.set(CALL, Text::computed("run.uid"));
         unit.set("workflow.status", Text::computed(status("run.status")));
         let (with_default, unset): (Vec<_>, Vec<_>) = not_given(settings, entry).into_iter().partition(has_default);
         let (parameters, mut values) = ([settings.arguments("parameters"), unset].concat(), BTreeMap::new());

@@ -37,7 +37,7 @@ impl<'d> Converter<'_, 'd> {
         let is_one_by_one = pace.stops_at_failure && pace.width == Some(1);
         let item = Item { expression: if is_one_by_one { "carried[0]" } else { "item" }, is_text: are_texts };
         let (id, mut scope) = (scope.unit.new_id(&step.name()), scope.clone());
-        scope.item = Some(item);
+        (scope.item, scope.is_in_loop) = (Some(item), true);
         let when = when.map(|when| when.pass(expression::when(&when, &scope)));
         let name =
             if template.name().is_empty() || template.name() == step.name() { format!("{}-item", step.name()) } else { template.name() };

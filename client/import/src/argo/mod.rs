@@ -8,15 +8,14 @@
 //!   schedules of a `CronWorkflow`.
 //! - `template` converts a template, `retry` its retries and time limits, and `call` the step that calls one. `graph` and `dag` have the
 //!   templates that consist of such steps, `loops` their loops, `hooks` their hooks, and `recursion` those that call themselves.
-//! - `container` converts those that run a pod, `command` their commands, and `pod` what becomes a profile. `container_set` has
-//!   those with several containers, and `http` requests and downloads.
+//! - `container` converts those that run a pod, `command` their commands, and `pod` what becomes a profile. `http` has requests, and
+//!   `remote` the files that come from an address or from S3.
 //! - `scope` knows what `{{...}}` stands for, `text` has the result, and `expression` converts `when` and `{{=...}}`.
 //! - `obstacles` collects what can't be converted. `finish` checks the results together, and makes their files.
 
 mod call;
 mod command;
 mod container;
-mod container_set;
 mod cron;
 mod dag;
 mod definitions;
@@ -31,6 +30,7 @@ mod loops;
 mod obstacles;
 mod pod;
 mod recursion;
+mod remote;
 mod retry;
 mod scope;
 mod settings;
@@ -111,12 +111,20 @@ struct Conversion {
     obstacles: Vec<Diagnostic>,
 }
 
+/// The image of Quorus as `make dist` names it.
+pub const IMAGE: &str = concat!("localhost/quorus:", env!("CARGO_PKG_VERSION"));
+
 /// Converts the documents of some texts, which come with their names. They may refer to each other.
 pub fn import(texts: &[(&str, &str)]) -> Vec<Imported> {
+    import_with(texts, IMAGE)
+}
+
+/// Like [`import`]. The steps for `resource` and for artifacts in S3 run in this image of Quorus.
+pub fn import_with(texts: &[(&str, &str)], image: &str) -> Vec<Imported> {
     let obstacles = Obstacles::default();
     let mut read: Vec<Document> = texts.iter().flat_map(|(name, text)| Document::all(name, text, &obstacles)).collect();
     read.iter_mut().enumerate().for_each(|(position, document)| document.position = position);
-    let definitions = Definitions::new(&read);
+    let definitions = Definitions::new(&read, image);
     // A CronWorkflow needs to know the workflow that a library has become.
     let mut order: Vec<&Document> = read.iter().collect();
     order.sort_by_key(|document| !document.is_library());

@@ -7,7 +7,7 @@ use super::{
     document::At,
     expression,
     scope::{Scope, Unit},
-    template::{Converter, duration, fixed, is_pod, is_single, number},
+    template::{Converter, duration, fixed, has_pod, is_single, number},
     text::Text,
 };
 
@@ -18,7 +18,7 @@ impl Converter<'_, '_> {
     /// The fields of a step for the retries and the time limits of its template.
     pub(super) fn time_limits(&mut self, template: &At<'_>, scope: &Scope<'_>) -> Result<Map<String, Value>, Refusal> {
         let mut fields = Map::new();
-        let (is_pod, strategy) = (is_pod(template), template.get("retryStrategy").filter(|_| template.get("suspend").is_none()));
+        let (is_pod, strategy) = (has_pod(template), template.get("retryStrategy").filter(|_| template.get("suspend").is_none()));
         let mut of_attempt = Vec::from_iter(template.get("activeDeadlineSeconds").filter(|_| is_pod));
         match template.get("timeout").filter(|_| is_single(template)) {
             // In Argo, the `timeout` of a pod applies to each attempt.
@@ -42,12 +42,12 @@ impl Converter<'_, '_> {
                 fields.insert("retry".to_owned(), json!({"max_attempts": 1}));
                 return Ok(fields);
             }
-            Some(condition) if is_pod => {
+            Some(condition) if is_pod && template.get("resource").is_none() => {
                 self.note(&condition, "the condition becomes a rule in `errors`; after a timeout, the step is retried without it");
                 fields.insert("errors".to_owned(), json!([condition.pass(error_rule(&condition))]));
             }
             Some(at) => {
-                at.refuse("only the retry of a pod can have a condition", "list the types of failures that end it in `non_retryable`")
+                at.refuse("only the retry of a container can have a condition", "list the types of failures that end it in `non_retryable`")
             }
         }
         self.leave_out(&strategy, "affinity");
@@ -72,7 +72,8 @@ impl Converter<'_, '_> {
             }
         }
         if strategy.get("retryPolicy").is_some_and(|policy| matches!(policy.text().as_str(), "OnError" | "OnTransientError")) {
-            retry["non_retryable"] = json!(["ExitCode", "OutOfMemory"]);
+            let of_objects = ["ObjectFailed", "ObjectMissing"].into_iter().filter(|_| template.get("resource").is_some());
+            retry["non_retryable"] = ["ExitCode", "OutOfMemory"].into_iter().chain(of_objects).collect();
         }
         fields.insert("retry".to_owned(), retry);
         Ok(fields)

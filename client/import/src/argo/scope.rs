@@ -13,13 +13,14 @@ use super::{
     dag::Positions,
     document::At,
     expression,
+    remote::Remote,
     template::member_of,
     text::{Piece, Text, UniqueNames, quoted, snake},
 };
 
-/// The value of the workflow that lists its profiles. It is no variable of Argo, but is handed on like one.
-pub(super) const PROFILES: &str = "workflow.profiles";
-/// The beginning of the values that are handed on in the same way, and name the profile for one mount of a workflow's volume.
+/// A text that is unique for one use of a template. It is no variable of Argo, but is handed on like one.
+pub(super) const CALL: &str = "workflow.call";
+/// The beginning of the values that are handed on in the same way, and have the profile for one mount of a workflow's volume.
 pub(super) const MOUNT: &str = "workflow.mount.";
 /// The list of `{{workflow.parameters}}`.
 pub(super) const ALL_PARAMETERS: &str = "workflow.all-parameters";
@@ -91,8 +92,8 @@ pub(super) enum File {
     Part(String, String),
     /// The content itself.
     Raw(Text),
-    /// The address from which the template has to download it.
-    Remote(Text),
+    /// A step has to fetch it first.
+    Remote(Remote),
 }
 
 impl Default for File {
@@ -117,6 +118,8 @@ pub(super) struct Scope<'u> {
     default: Option<String>,
     /// Set in a loop.
     pub(super) item: Option<Item>,
+    /// True in a loop, also in an `inline` template that can't read the item.
+    pub(super) is_in_loop: bool,
     /// The variables that have a value only in a pod, each with the text for which its shell puts that value.
     pub(super) of_pod: &'static [(&'static str, &'static str)],
 }
@@ -131,12 +134,18 @@ pub(super) struct Item {
 impl<'u> Scope<'u> {
     pub(super) fn new(unit: &'u Unit) -> Self {
         let (values, files, called, not_failed) = Default::default();
-        Self { unit, values, files, called, not_failed, forced_default: None, default: None, item: None, of_pod: &[] }
+        Self { unit, values, files, called, not_failed, forced_default: None, default: None, item: None, is_in_loop: false, of_pod: &[] }
     }
 
     /// The same scope, in which each output of a skipped step that has no default of its own has this one.
     pub(super) fn with_default(&self, default: &str) -> Self {
         Self { default: Some(self.default.as_deref().unwrap_or(default).to_owned()), ..self.clone() }
+    }
+
+    /// An expression with a text that only this execution of the step with this id has.
+    pub(super) fn unique(&self, id: &str) -> String {
+        let call = self.global(CALL).unwrap_or_default().expression();
+        format!("uuid({call} + '/{id}{}", if self.is_in_loop { "/' + string(index))" } else { "')" })
     }
 
     /// Changes what is known of a step.
@@ -197,13 +206,14 @@ impl<'u> Scope<'u> {
             ("steps" | "tasks", rest) => return self.of_step(rest, at).map(Text::computed),
             ("workflow", "parameters") => self.global(ALL_PARAMETERS),
             ("workflow", "parameters.json") if self.unit.get(name).is_none() => self.global(ALL_PARAMETERS),
-            ("workflow", member) if member == "profiles" || name.starts_with(MOUNT) => None,
+            ("workflow", _) if name == CALL || name.starts_with(MOUNT) => None,
             ("workflow", member) => of_run(member).map(Text::computed).or_else(|| self.global(name)),
             _ => None,
         };
         let hint = match name {
             "workflow.failures" => "in `finally`, read `run.error`, which has the first failure",
-            "retries" | "pod.name" => "only the command and the `env` of a container can have it, and not in an expression",
+            "retries" => "only the command and the `env` of a container can have it, and not in an expression",
+            "pod.name" => "either the inputs of a container can have it, or its command and its `env` outside of expressions",
             _ if name.starts_with("workflow.parameters.") => "add it to the workflow's `arguments`",
             _ if name.starts_with("workflow.outputs.") => "hand the value on as an output of each template",
             _ => "pass it as a parameter, or read the variables QUORUS_* in the command",
@@ -214,7 +224,7 @@ impl<'u> Scope<'u> {
     /// A value that only the workflow has.
     pub(super) fn global(&self, name: &str) -> Option<Text> {
         let is_known = ["workflow.parameters.", MOUNT].iter().any(|start| name.starts_with(start))
-            || ["workflow.status", SCHEDULED_TIME, PROFILES, ALL_PARAMETERS].contains(&name);
+            || ["workflow.status", SCHEDULED_TIME, CALL, ALL_PARAMETERS].contains(&name);
         self.unit.globals.borrow_mut().extend(is_known.then(|| name.to_owned()));
         match &self.unit.of_workflow {
             Some(values) => values.get(name).cloned().or_else(|| {

@@ -11,22 +11,35 @@ use super::{
     document::{At, Document},
     pod,
     scope::MOUNT,
-    template::{Signature, is_pod, is_single},
+    template::{Signature, has_pod, is_single},
 };
 
-/// The specification of a workflow, and behind it that of the WorkflowTemplate which it names.
 #[derive(Clone)]
-pub(super) struct Settings<'d>(pub(super) Vec<At<'d>>);
+pub(super) struct Settings<'d> {
+    /// The specification of a workflow, and behind it that of the WorkflowTemplate which it names.
+    pub(super) specs: Vec<At<'d>>,
+    /// Its fields for pods that are in the profile of each step, because they are computed or a template replaces them. The others are
+    /// in the profile of `defaults.container`.
+    pub(super) per_step: BTreeSet<String>,
+}
 
 impl<'d> Settings<'d> {
     pub(super) fn new(definitions: &Definitions<'d>, document: &'d Document) -> Result<Self, Refusal> {
         let own = document.spec()?;
         let referenced = own.get("workflowTemplateRef").map(|reference| definitions.library(&reference)?.spec()).transpose()?;
-        Ok(Self([own].into_iter().chain(referenced).collect()))
+        let settings = Self { specs: [own].into_iter().chain(referenced).collect(), per_step: BTreeSet::new() };
+        let computed = settings.for_pods().filter(|(_, at)| at.value.to_string().contains("{{")).map(|(key, _)| key.to_owned());
+        Ok(Self { per_step: computed.collect(), ..settings })
+    }
+
+    /// What it sets for all pods, without its `podSpecPatch`.
+    pub(super) fn for_pods(&self) -> impl Iterator<Item = (&'static str, At<'d>)> {
+        let keys = pod::SAME.split(' ').chain(pod::OF_WORKFLOW.split(' ')).filter(|key| *key != "podSpecPatch");
+        keys.filter_map(|key| Some((key, self.get(key)?)))
     }
 
     pub(super) fn get(&self, key: &str) -> Option<At<'d>> {
-        self.0.iter().find_map(|spec| spec.get(key))
+        self.specs.iter().find_map(|spec| spec.get(key))
     }
 
     /// The arguments of a kind.
@@ -37,22 +50,25 @@ impl<'d> Settings<'d> {
     /// The elements of a list in both specifications. Of two with the same name, the first counts.
     pub(super) fn named(&self, path: &str) -> Vec<At<'d>> {
         let mut names = BTreeSet::new();
-        self.0.iter().flat_map(|spec| spec.list(path)).filter(|element| names.insert(element.name())).collect()
+        self.specs.iter().flat_map(|spec| spec.list(path)).filter(|element| names.insert(element.name())).collect()
     }
 
     /// The template that a field of the workflow names.
     pub(super) fn template(&self, name: &At<'d>) -> Result<At<'d>, Refusal> {
-        self.0.last().map_or(name.document, |spec| spec.document).template(name)
+        self.specs.last().map_or(name.document, |spec| spec.document).template(name)
     }
 
     /// True if a shared template does in this workflow what it does in Argo.
     pub(super) fn can_use(&self, definitions: &Definitions<'_>, shared: &Signature) -> bool {
         let has_volume = |mount: &str| {
             let mount = definitions.mounts.borrow().value(mount);
-            self.named("volumes").iter().any(|volume| volume.value["name"] == mount["name"])
+            self.named("volumes")
+                .iter()
+                .any(|volume| volume.value["name"] == mount["name"] && !volume.value.to_string().contains("inputs."))
         };
         let for_all = ["templateDefaults", "retryStrategy", "parallelism", "podSpecPatch"];
-        for_all.into_iter().chain(shared.needs.pod_fields.iter().map(String::as_str)).all(|key| self.get(key).is_none())
+        for_all.into_iter().chain(shared.needs.has_repository.then_some("artifactRepositoryRef")).all(|key| self.get(key).is_none())
+            && (self.per_step.is_empty() || !shared.needs.has_pods)
             && shared.globals.iter().filter_map(|global| global.strip_prefix(MOUNT)).all(has_volume)
     }
 
@@ -70,7 +86,7 @@ impl<'d> Settings<'d> {
             "retryStrategy" => true,
             "timeout" => is_single(template),
             "container" | "script" => template.get(key).is_some(),
-            _ => is_pod(template) && pod::OF_TEMPLATE.split_whitespace().chain(["activeDeadlineSeconds"]).any(|known| known == key),
+            _ => has_pod(template) && pod::OF_TEMPLATE.split_whitespace().chain(["activeDeadlineSeconds"]).any(|known| known == key),
         };
         let all = self.get("templateDefaults").and_then(|defaults| defaults.value.as_object());
         let mut defaults: Map<String, Value> =

@@ -13,10 +13,9 @@ use super::{
     call::{self, has_content},
     definitions::{Definitions, Key, SharedResult},
     document::{At, CLUSTER_KIND, Document},
-    http,
     obstacles::{needs_workflow, unless_copied},
-    pod, recursion,
-    scope::{File, MOUNT, Outputs, PROFILES, Scope, Unit, global_parameter},
+    pod, recursion, remote,
+    scope::{File, MOUNT, Outputs, Scope, Unit, global_parameter},
     settings::Settings,
     text::{Text, embedded, kebab, snake},
 };
@@ -26,7 +25,7 @@ const CLUSTER_NAMESPACE: &str = "cluster";
 /// The most templates of which each calls the next. The steps of the last one are in 16 containers, which Quorus allows.
 const NESTING_MAX: usize = 17;
 /// The fields of an input artifact.
-pub(super) const OF_ARTIFACT: &str = "name path raw http optional mode recurseMode archive";
+pub(super) const OF_ARTIFACT: &str = "name path raw http s3 optional mode recurseMode archive";
 
 /// Converts the templates for one definition.
 pub(super) struct Converter<'c, 'd> {
@@ -61,6 +60,9 @@ pub(super) struct Needs {
     pub(super) fail_fast: BTreeSet<bool>,
     /// The fields of pods that they set. In Argo these replace those of the workflow, whereas profiles are merged.
     pub(super) pod_fields: BTreeSet<String>,
+    pub(super) has_pods: bool,
+    /// True if an artifact is in the workflow's default repository.
+    pub(super) has_repository: bool,
 }
 
 /// How a template of Quorus is used.
@@ -113,6 +115,11 @@ pub(super) fn is_single(template: &At<'_>) -> bool {
 
 pub(super) fn is_pod(template: &At<'_>) -> bool {
     template.get("container").or_else(|| template.get("script")).is_some()
+}
+
+/// True also for a template whose pod runs a program of Argo.
+pub(super) fn has_pod(template: &At<'_>) -> bool {
+    is_pod(template) || template.get("resource").is_some()
 }
 
 /// Parameters in an order in which a default can read those without `{{...}}`, and the ones before it.
@@ -175,6 +182,8 @@ impl<'c, 'd> Converter<'c, 'd> {
         };
         self.needs.fail_fast.extend(&signature.needs.fail_fast);
         self.needs.pod_fields.extend(signature.needs.pod_fields.iter().cloned());
+        self.needs.has_pods |= signature.needs.has_pods;
+        self.needs.has_repository |= signature.needs.has_repository;
         Ok(signature)
     }
 
@@ -245,10 +254,9 @@ impl<'c, 'd> Converter<'c, 'd> {
         let body = body?;
         let globals = unit.globals.take();
         for global in &globals {
-            required.extend((global != PROFILES).then(|| global_parameter(global)));
+            required.push(global_parameter(global));
             let rules = match global.strip_prefix(MOUNT).map(|mount| self.definitions.mounts.borrow().value(mount)) {
-                Some(mount) => json!({"description": format!("the name of a profile with this mount and its volume: {mount}")}),
-                None if global == PROFILES => json!({"default": []}),
+                Some(mount) => json!({"description": format!("a profile with this mount and its volume: {mount}")}),
                 None => json!({}),
             };
             if properties.insert(global_parameter(global), rules).is_some() {
@@ -277,8 +285,9 @@ impl<'c, 'd> Converter<'c, 'd> {
 
     /// The steps of a template whose inputs are in `scope`. If there is only one, it gets an id like `name`.
     pub(super) fn body(&mut self, template: &At<'d>, mut scope: Scope<'_>, name: &str) -> Result<Body, Refusal> {
-        const ANY: &str = "name inputs outputs retryStrategy timeout activeDeadlineSeconds annotations metrics archiveLocation";
-        let kind = ["container", "script", "steps", "dag", "suspend", "http", "containerSet"]
+        const ANY: &str =
+            "name inputs outputs retryStrategy timeout activeDeadlineSeconds annotations metrics archiveLocation resubmitPendingPods";
+        let kind = ["container", "script", "steps", "dag", "suspend", "http", "containerSet", "resource"]
             .into_iter()
             .find(|kind| template.get(kind).is_some())
             .unwrap_or_default();
@@ -286,6 +295,7 @@ impl<'c, 'd> Converter<'c, 'd> {
             "steps" | "dag" => "parallelism failFast metadata".to_owned(),
             "suspend" | "http" => "metadata".to_owned(),
             "containerSet" => format!("metadata {}", pod::SAME),
+            "resource" => pod::OF_TEMPLATE.to_owned(),
             _ => format!("{} synchronization", pod::OF_TEMPLATE),
         };
         self.visited.insert(template.key());
@@ -297,35 +307,31 @@ impl<'c, 'd> Converter<'c, 'd> {
         ["inputs", "outputs"].iter().filter_map(|side| template.get(side)).for_each(|side| side.allow("parameters artifacts"));
         let merged = self.settings.as_ref().and_then(|settings| settings.with_defaults(template));
         let whole = At { value: merged.as_ref().unwrap_or(template.value), ..template.clone() };
-        self.leave_out(
-            &whole,
-            if own.ends_with("metadata") { "annotations metrics archiveLocation metadata" } else { "annotations metrics archiveLocation" },
-        );
+        self.leave_out(&whole, "annotations metrics archiveLocation resubmitPendingPods");
+        self.leave_out(&whole, if own.ends_with("metadata") { "metadata" } else { "" });
         for artifact in template.list("inputs.artifacts") {
             artifact.allow(OF_ARTIFACT);
-            self.leave_out(&artifact, "archive");
+            self.leave_out(&artifact, if has_content(&artifact) { "" } else { "archive" });
             if has_content(&artifact) && !scope.files.contains_key(&artifact.name()) {
                 scope.files.insert(artifact.name(), artifact.pass(call::content(&artifact, &scope)));
             }
         }
-        let downloads = self.downloads(template, &mut scope);
-        let limits = template.pass(self.time_limits(&whole, &scope));
+        let downloads = self.downloads(&whole, &mut scope);
+        let mut limits = template.pass(self.time_limits(&whole, &scope));
         let mut body = match kind {
             "steps" | "dag" => self.graph(template, scope.clone())?,
             "suspend" => self.suspend(template, &scope, scope.unit.new_id(name))?,
             "http" => self.http(template, &scope, name)?,
             "containerSet" => self.container_set(template, &scope, name)?,
+            "resource" => self.resource(&whole, &scope, scope.unit.new_id(name), &mut limits)?,
             _ => self.container(&whole, scope.clone(), scope.unit.new_id(name))?,
         };
         if !limits.is_empty() && !is_single(template) {
             body = grouped(body, scope.unit.new_id(name));
         }
         body.steps.iter_mut().filter_map(Value::as_object_mut).for_each(|step| step.extend(limits.clone()));
-        Ok(if downloads.is_empty() {
-            body
-        } else {
-            http::after_downloads(downloads, body, scope.unit.new_id(&format!("{name}-with-files")))
-        })
+        let uploads = if is_pod(template) { self.uploads(&whole, &scope, &body) } else { Vec::new() };
+        Ok(remote::between(downloads, body, uploads, (scope.unit, name)))
     }
 
     fn suspend(&mut self, template: &At<'d>, scope: &Scope<'_>, id: String) -> Result<Body, Refusal> {

@@ -32,7 +32,7 @@ pub(super) fn why_left_out(field: &str) -> &'static str {
     match field {
         "podGC" | "volumeClaimGC" => "the worker deletes pods and volumes when they are no longer needed",
         "archiveLogs" | "archiveLocation" | "artifactRepositoryRef" => "the worker's settings say where logs and files are stored",
-        "archive" => "files are stored as they are, and folders as tar files",
+        "archive" => "files between steps are stored as they are, and folders as tar files",
         "artifactGC" => "`quorus files` removes old files",
         "metrics" => "nodes have their own metrics of runs and steps",
         "ttlStrategy" | "successfulJobsHistoryLimit" | "failedJobsHistoryLimit" => "`retention` says how long runs are kept",
@@ -40,6 +40,10 @@ pub(super) fn why_left_out(field: &str) -> &'static str {
         "workflowMetadata" => "runs get the labels of their workflow, and those of their start",
         "priority" => "tasks have a `priority` from 1 to 5",
         "podDisruptionBudget" => "give the pods a label in a profile, and select it in a PodDisruptionBudget of your own",
+        "resubmitPendingPods" => "the worker waits for a quota in any case",
+        "readinessProbe" => "no step waits for a pod to be ready",
+        "setOwnerReference" => "the object stays when the run is removed; delete it in `finally`",
+        "createBucketIfNotPresent" => "the bucket must exist",
         "affinity" => "a further attempt may run on the same node",
         _ => "it does not change the result",
     }
@@ -126,11 +130,17 @@ fn library<'d>(
 fn workflow<'d>(definitions: &Definitions<'d>, document: &'d Document) -> Result<Converted, Vec<Diagnostic>> {
     let settings = document.obstacles.collect(|| Settings::new(definitions, document))?;
     let with_fixed = |fixed: &BTreeSet<String>| {
-        document.obstacles.collect(|| {
+        let mut settings = settings.clone();
+        loop {
             let mut converter = Converter::new(definitions, document, Some(settings.clone()));
-            let interface = converter.workflow(&settings, fixed)?;
-            Ok((converter.result, interface))
-        })
+            let interface = document.obstacles.collect(|| converter.workflow(&settings, fixed))?;
+            let replaced: Vec<_> =
+                converter.needs.pod_fields.difference(&settings.per_step).filter(|key| settings.get(key).is_some()).cloned().collect();
+            if replaced.is_empty() {
+                return Ok::<_, Vec<Diagnostic>>((converter.result, interface));
+            }
+            settings.per_step.extend(replaced);
+        }
     };
     let obstacles = match with_fixed(&BTreeSet::new()) {
         Ok((result, interface)) => {
@@ -158,7 +168,7 @@ fn workflow<'d>(definitions: &Definitions<'d>, document: &'d Document) -> Result
 impl<'d> Converter<'_, 'd> {
     /// A start can't set the inputs of the entry point that are in `fixed`.
     fn workflow(&mut self, settings: &Settings<'d>, fixed: &BTreeSet<String>) -> Result<Interface, Refusal> {
-        let own = &settings.0[0];
+        let own = &settings.specs[0];
         self.leave_out(&self.document.root(), "status");
         if let Some((workflow, input)) = self.start_of_template(settings) {
             self.leave_out(own, LEFT_OUT);
@@ -166,7 +176,7 @@ impl<'d> Converter<'_, 'd> {
             let metadata = self.metadata()?;
             return self.schedules(metadata, &workflow, input).map(|()| Interface::default());
         }
-        for spec in &settings.0 {
+        for spec in &settings.specs {
             spec.allow(&[CONVERTED, LEFT_OUT, pod::SAME, pod::OF_WORKFLOW].join(" "));
             self.leave_out(spec, LEFT_OUT);
         }
@@ -265,10 +275,14 @@ impl<'d> Converter<'_, 'd> {
         }
         if self.needs.fail_fast.len() > 1 {
             let message = "only some DAGs have `failFast: false`, and `on_step_failure` is for the whole workflow";
-            settings.0[0].refuse(message, "give all of them the same");
+            settings.specs[0].refuse(message, "give all of them the same");
         }
         spec.insert("on_step_failure".to_owned(), if self.needs.fail_fast.contains(&false) { "continue" } else { "finish" }.into());
-        spec.insert("defaults".to_owned(), json!({"retry": {"max_attempts": 1}, "attempt_timeout": ATTEMPT_TIMEOUT}));
+        let mut defaults = json!({"retry": {"max_attempts": 1}, "attempt_timeout": ATTEMPT_TIMEOUT});
+        if let Some(profile) = self.default_profile() {
+            defaults["container"] = json!({"profiles": [profile]});
+        }
+        spec.insert("defaults".to_owned(), defaults);
     }
 
     fn metadata(&mut self) -> Result<Value, Refusal> {

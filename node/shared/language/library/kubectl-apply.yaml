@@ -22,13 +22,30 @@ spec:
       task: {type: exec}
       with:
         stdin: "${input.manifest}"
-        command:
-          - kubectl
-          - "--context=${input.context}"
-          - "--namespace=${input.namespace}"
-          - apply
-          - --filename=-
-          - '--output=go-template={{if eq .kind "List"}}{{range .items}}{{template "one" .}}{{end}}{{else}}{{template "one" .}}{{end}}{{define "one"}}{{.kind}} {{.apiVersion}} {{or .metadata.namespace ""}} {{.metadata.name}}{{"\n"}}{{end}}'
+        env:
+          CONTEXT: "${input.context}"
+          NAMESPACE: "${input.namespace}"
+          FORMAT: 'go-template={{if eq .kind "List"}}{{range .items}}{{template "one" .}}{{end}}{{else}}{{template "one" .}}{{end}}{{define "one"}}{{.kind}} {{.apiVersion}} {{or .metadata.namespace ""}} {{.metadata.name}}{{"\n"}}{{end}}'
+        command: |
+          if ! command -v kubectl >/dev/null; then
+            echo '{"type": "CommandNotFound", "retryable": false, "nothing_done": true}' >"$${QUORUS_FAILURE:-/dev/null}"
+            echo 'error: kubectl was not found on this worker' >&2
+            exit 127
+          fi
+          manifest=$(cat; echo .)
+          apply() { printf %s "$${manifest%.}" | kubectl --context="$CONTEXT" --namespace="$NAMESPACE" apply --filename=- --output="$FORMAT" "$@"; }
+          messages=$(mktemp) || exit
+          trap 'rm -f "$messages"' EXIT
+          objects=$(apply 2>"$messages")
+          code=$?
+          # The annotation in which kubectl repeats an object may have 256 KiB.
+          if [ $code != 0 ] && grep -q 'metadata.annotations: Too long' "$messages"; then
+            objects=$(apply --server-side --force-conflicts 2>"$messages")
+            code=$?
+          fi
+          sed 's/cannot use generate name with apply/&; use quorus\/kubectl with `action: create`/' "$messages" >&2
+          [ -z "$objects" ] || printf '%s\n' "$objects"
+          exit $code
     - id: objects
       needs: [apply]
       set: "${steps.apply.output.stdout.lines().map(line, line.split(' ', 4)).map(part, {'kind': part[0], 'api_version': part[1], 'namespace': part[2], 'name': part[3]})}"
@@ -43,9 +60,27 @@ spec:
             read_only: true
             retry: {max_attempts: 1}
             with:
-              command: >-
-                ${['kubectl', '--context=' + input.context, '--namespace=' + item.namespace]
-                + (input.wait_for == 'rollout' ? ['rollout', 'status'] : ['wait', '--for=' + input.wait_for])
-                + ['--timeout=' + string(input.wait_seconds) + 's',
-                item.kind + (item.api_version.contains('/') ? '.' + item.api_version.split('/')[0] : '') + '/' + item.name]}
+              env:
+                CONTEXT: "${input.context}"
+                NAMESPACE: "${item.namespace}"
+                OBJECT: "${item.kind + (item.api_version.contains('/') ? '.' + item.api_version.split('/')[0] : '') + '/' + item.name}"
+                WAIT_FOR: "${input.wait_for}"
+                WAIT_SECONDS: "${input.wait_seconds}"
+              command: |
+                set -- --context="$CONTEXT" --namespace="$NAMESPACE" "$OBJECT"
+                [ "$WAIT_FOR" != rollout ] || exec kubectl rollout status "$@" --timeout="$WAIT_SECONDS"s
+                case $OBJECT:$WAIT_FOR in
+                  Job.batch/*:condition=[Cc]omplete | Job.batch/*:condition=[Cc]omplete=[Tt]rue) ;;
+                  *) exec kubectl wait "$@" --for="$WAIT_FOR" --timeout="$WAIT_SECONDS"s ;;
+                esac
+                # A Job that has failed never completes, and kubectl waits for only one condition.
+                end=$(($(date +%s) + WAIT_SECONDS))
+                until why=$(kubectl wait "$@" --for="$WAIT_FOR" --timeout=2s 2>&1); do
+                  state=$(kubectl get "$@" --output='jsonpath={range .status.conditions[?(@.type=="Failed")]}{.status} {.message}{end}')
+                  case $state in True*) echo "error: $OBJECT has failed: $${state#True }" >&2; exit 1 ;; esac
+                  case $why in *'timed out'*) [ "$(date +%s)" -ge $end ] || continue ;; esac
+                  printf '%s\n' "$why" >&2
+                  exit 1
+                done
+                printf '%s\n' "$why"
   output: {objects: "${steps.objects.output}"}

@@ -1,6 +1,6 @@
 //! The client for an object storage with the API of S3.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use object_store::{
     Certificate, ClientOptions, RetryConfig,
@@ -27,11 +27,22 @@ const CREDENTIALS: [&[AmazonS3ConfigKey]; 5] = [
 
 /// Builds the client for a bucket from the environment variables `AWS_*`. An error says what is wrong with them.
 pub(crate) fn from_env(bucket: &str, timeout: Option<Duration>) -> Result<AmazonS3, String> {
-    let mut builder = AmazonS3Builder::from_env();
-    if let Some(timeout) = timeout.filter(|_| std::env::var_os("AWS_TIMEOUT").is_none()) {
+    let texts = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    from_variables(bucket, &texts.collect(), timeout)
+}
+
+/// Builds the client for a bucket from those of some variables whose names begin with `AWS_`.
+///
+/// # Errors
+/// What is wrong with the variables.
+pub fn from_variables(bucket: &str, variables: &BTreeMap<String, String>, timeout: Option<Duration>) -> Result<AmazonS3, String> {
+    let settings = variables.iter().filter(|(name, _)| name.starts_with("AWS_"));
+    let settings = settings.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value)));
+    let mut builder = settings.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
+    if let Some(timeout) = timeout.filter(|_| !variables.contains_key("AWS_TIMEOUT")) {
         builder = builder.with_config(AmazonS3ConfigKey::Client(object_store::ClientConfigKey::Timeout), format!("{}s", timeout.as_secs()));
     }
-    if let Some(file) = std::env::var_os(CA_BUNDLE).filter(|file| !file.is_empty()) {
+    if let Some(file) = variables.get(CA_BUNDLE).filter(|file| !file.is_empty()) {
         builder = builder.with_http_connector(Authorities::read(Path::new(&file))?);
     }
     build(builder, bucket)

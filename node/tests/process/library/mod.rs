@@ -4,6 +4,7 @@ mod email;
 mod files;
 mod git;
 mod polls;
+mod s3;
 mod slack;
 mod sql;
 mod terraform;

@@ -42,9 +42,11 @@ const WORKFLOWS: [(&str, &str); 8] = [
     ),
     (
         "withdrawn",
-        "sequential: true, steps: [{id: book, workflow: {name: booked, compensate_child: true}}, \
+        "sequential: true, defaults: {container: {image: bank, profiles: [all]}}, \
+         steps: [{id: book, workflow: {name: booked, compensate_child: true}}, \
          {id: tries, retry: {max_attempts: 2}, group: {steps: [\
-          {id: confirm, task: {type: work}, with: {refuses: true}, retry: {max_attempts: 1}, errors: [{if: 'true', type: Refused}]}]}}]",
+          {id: confirm, task: {type: quorus.container}, with: {profiles: [own]}, retry: {max_attempts: 1}, \
+           errors: [{if: 'true', type: Refused}]}]}}]",
     ),
     (
         "booked",
@@ -88,6 +90,8 @@ impl Activity for Runs {
     }
 
     fn register(self: Arc<Self>, worker: WorkerBuilder, _: &LedgerWriter) -> WorkerBuilder {
+        let story = self.story.clone();
+        let worker = worker.register("quorus.container", move |context| refuse_container(context, story.clone()));
         worker.register("spend", move |context: TaskContext| self.clone().spend(context)).register("second-run", fail_unless_redriven)
     }
 
@@ -136,6 +140,12 @@ impl Runs {
         context.add_usage("usd", 2.0);
         Ok(Value::Null)
     }
+}
+
+async fn refuse_container(context: TaskContext, story: Story) -> Result<Value, TaskError> {
+    let has_defaults = context.input::<Value>()? == json!({"image": "bank", "profiles": ["all", "own"]});
+    expect(&story, has_defaults, format_args!("the container of {} lacks the defaults of its workflow", context.task().run_id));
+    Err(TaskError::failed("Planned", "nothing was done").nothing_done())
 }
 
 async fn fail_unless_redriven(context: TaskContext) -> Result<Value, TaskError> {

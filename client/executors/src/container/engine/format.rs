@@ -1,6 +1,6 @@
 //! The arguments that podman and Docker get, and what their answers mean. Both take the same ones.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorus_sdk::TaskError;
 use serde_json::Value;
@@ -117,9 +117,8 @@ pub(super) fn sets_variable_of(job: &Job, option: &str) -> bool {
     variable.and_then(|variable| variable.split('=').next()).is_some_and(|name| job.env.contains_key(name))
 }
 
-/// Refuses a result in a tmpfs. That is gone when the container ends, so the result would count as not written.
-pub(super) fn check_results(job: &Job, options: &[String]) -> Result<(), TaskError> {
-    // Each is a folder in the container, and whether it lasts. The last of the deepest ones counts.
+/// The folders that a container has mounted, each with whether it lasts. Of those above a path, the last of the deepest ones counts.
+fn mounts<'o>(job: &'o Job, options: &'o [String]) -> Vec<(&'o str, bool)> {
     let mut mounts = Vec::from_iter(is_read_only(options).then_some((TMP, false)));
     for (name, value) in options.iter().filter_map(|option| option.split_once('=')) {
         let target = |part| ["target=", "destination=", "dst="].into_iter().find_map(|key| str::strip_prefix(part, key));
@@ -131,16 +130,37 @@ pub(super) fn check_results(job: &Job, options: &[String]) -> Result<(), TaskErr
         });
     }
     mounts.extend(job.volume.as_deref().map(|folder| (folder, true)));
-    for (name, path) in job.result_paths() {
-        let above = mounts.iter().filter(|(folder, _)| path.starts_with(folder));
-        if let Some((folder, false)) = above.max_by_key(|(folder, _)| Path::new(folder).components().count()) {
-            let remedy = format!("leave `path` out, and write $QUORUS_RESULTS/{name}");
+    mounts
+}
+
+/// Refuses a result or an output in a tmpfs. That is gone when the container ends, so it would count as not written. Refuses an input in
+/// any mount, because the engine would copy it with its own rights, and leave it there.
+pub(super) fn check_paths(job: &Job, options: &[String]) -> Result<(), TaskError> {
+    let mounts = mounts(job, options);
+    let mount_of = |path: &Path| {
+        mounts.iter().filter(|(folder, _)| path.starts_with(folder)).max_by_key(|(folder, _)| Path::new(folder).components().count())
+    };
+    let results = job.result_paths().into_iter().map(|(name, path)| (format!("results.{name}.path"), format!("RESULTS/{name}"), path));
+    let outputs = job.paths.outputs.iter().map(|(name, path)| (format!("files.paths.{name}"), format!("OUT/{name}"), path.clone()));
+    for (member, instead, path) in results.chain(outputs) {
+        if let Some((folder, false)) = mount_of(&path) {
+            let remedy = format!("leave `path` out, and write $QUORUS_{instead}");
             return Err(TaskError::invalid_input(format!(
-                "`results.{name}.path` is in {folder}, which this worker's containers don't keep: {remedy}"
+                "`{member}` is in {folder}, which this worker's containers don't keep: {remedy}"
             )));
         }
     }
-    Ok(())
+    let Some((name, (folder, _))) = job.paths.inputs.iter().find_map(|(name, path)| Some((name, mount_of(path)?))) else { return Ok(()) };
+    let remedy = format!("choose another path, or read $QUORUS_IN/{name}");
+    Err(TaskError::invalid_input(format!("`files.paths.{name}` is in {folder}, which this worker's containers have mounted: {remedy}")))
+}
+
+/// The folders for outputs and results that a pod would get, too. Each user may write them.
+pub(super) fn new_folders(job: &Job, options: &[String]) -> Vec<PathBuf> {
+    let mounts = mounts(job, options);
+    let given = || mounts.iter().map(|(folder, _)| Path::new(folder)).chain(job.paths.inputs.values().map(PathBuf::as_path));
+    let is_new = |(path, _): &&(PathBuf, PathBuf)| !path.starts_with(TMP) && !given().any(|folder| path.starts_with(folder));
+    job.paths.written.iter().filter(is_new).map(|(_, folder)| folder.clone()).collect()
 }
 
 /// Reads the `State` of a container. `has_lacked_memory` is what podman knows beside it.
@@ -208,7 +228,7 @@ mod tests {
     #[test]
     fn a_result_that_would_vanish_with_its_container_is_refused() {
         let job = job(json!({"image": "debian", "results": {"a": {"path": "/tmp/w/a"}, "b": {}}})).unwrap();
-        let passes = |options: &str| check_results(&job, &options.split(' ').map(str::to_owned).collect::<Vec<_>>()).is_ok();
+        let passes = |options: &str| check_paths(&job, &options.split(' ').map(str::to_owned).collect::<Vec<_>>()).is_ok();
         for options in ["--tmpfs=/tmp:size=1m", "--read-only", "--mount=type=tmpfs,dst=/tmp/w", "--tmpfs=/tmp/w --volume=a:/tmp"] {
             assert!(!passes(options), "{options}");
         }

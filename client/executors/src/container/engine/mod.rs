@@ -9,8 +9,9 @@ mod guard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::{
     fs,
-    io::Write,
+    io::{self, Write},
     path::{Path, PathBuf},
+    process::Stdio,
     time::Duration,
 };
 
@@ -33,7 +34,7 @@ use super::{
 };
 use crate::{
     exec::read,
-    files::{FileError, OUT, Origin, StepFolder, StoredFile},
+    files::{FileError, IN, Made, OUT, Origin, StepFolder, StoredFile},
     process::Process,
     results::{self, Contents, Links},
 };
@@ -122,7 +123,8 @@ impl Engine {
         let (job, name) = (&attempt.job, attempt.job.attempt_name());
         let variables = Variables::of(job, &|text| attempt.context.without_secrets(text, None) != text)?;
         let options = self.options_for(job, &attempt.profiles);
-        format::check_results(job, &options)?;
+        format::check_paths(job, &options)?;
+        let folders = format::new_folders(job, &options);
         if attempt.context.task().attempt > 1 {
             self.remove_earlier(job).await.map_err(Trouble::Passing)?;
         }
@@ -139,6 +141,7 @@ impl Engine {
         if let Some(folder) = inputs {
             let (from, to) = (format!("{}/.", shared_folder(&folder).display()), format!("{name}:{FOLDER}"));
             attempt.unless_cancelled(self.copy(&from, &to)).await?.map_err(TaskError::nothing_done)?;
+            attempt.unless_cancelled(self.place(job, &folder, folders)).await?.map_err(TaskError::nothing_done)?;
         }
         if attempt.context.cancellation().is_some() {
             return Err(TaskError::Cancelled { nothing_done: true }.into());
@@ -191,11 +194,31 @@ impl Engine {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), TaskError> {
-        let copied = self.program.finish_within(COPY_TIMEOUT, self.program.command(["cp", from, to]), None).await;
+        self.copy_with(from, to, Stdio::null()).await
+    }
+
+    async fn copy_with(&self, from: &str, to: &str, stdin: Stdio) -> Result<(), TaskError> {
+        let mut command = self.program.command(["cp", from, to]);
+        command.stdin(stdin);
+        let copied = self.program.finish_within(COPY_TIMEOUT, command, None).await;
         copied.map(drop).map_err(|why| {
             let kind = if why.contains("no space left") { "DiskFull" } else { "FileUnusable" };
             TaskError::failed(kind, format!("can't copy {from} to {to}: {why}"))
         })
+    }
+
+    /// Copies the inputs to their paths, and makes the folders for outputs. With a tar file, the engine makes the folders above them, and
+    /// leaves those as they are that the image has.
+    async fn place(&self, job: &Job, folder: &StepFolder, folders: Vec<PathBuf>) -> Result<(), TaskError> {
+        if job.paths.inputs.is_empty() && folders.is_empty() {
+            return Ok(());
+        }
+        let (shared, path, inputs) = (shared_folder(folder), folder.path().join("paths.tar"), job.paths.inputs.clone());
+        let archive = path.clone();
+        let packed = tokio::task::spawn_blocking(move || pack(&shared, &folders, &inputs, &archive)).await;
+        let packed = packed.unwrap_or_else(|error| Err(io::Error::other(error))).and_then(|()| fs::File::open(&path));
+        let packed = packed.map_err(|error| FileError::local("write", &path, &error))?;
+        self.copy_with("-", &format!("{}:/", job.attempt_name()), packed.into()).await
     }
 
     pub(super) async fn read_log(&self, job: &Job, follows: bool, out: impl FnMut(&[u8]), err: impl FnMut(&[u8])) -> Result<(), String> {
@@ -267,7 +290,19 @@ impl Engine {
         fs::create_dir(&out).map_err(|error| FileError::local("make", &out, &error))?;
         self.copy(&format!("{}:{FOLDER}/{OUT}/.", attempt.job.attempt_name()), &out.display().to_string()).await?;
         let (origin, report) = (Origin::of(&attempt.context), |problem| attempt.context.log(problem));
-        Ok(storage.store_outputs_with(&origin, &attempt.job.files, folder.path(), has_failed, &report).await?)
+        let root = folder.path().canonicalize().map_err(|error| FileError::local("read", folder.path(), &error))?.join("root");
+        let made = Made { folder: folder.path().to_owned(), root, paths: attempt.job.paths.outputs.clone() };
+        // An output in another one is copied with that. A second copy could write through a link.
+        let outermost = made.paths.values().filter(|path| made.paths.values().all(|other| other == *path || !path.starts_with(other)));
+        for path in outermost.collect::<BTreeSet<_>>() {
+            let copy = made.local(path);
+            copy.parent().map_or(Ok(()), fs::create_dir_all).map_err(|error| FileError::local("make", &copy, &error))?;
+            match self.copy(&format!("{}:{}", attempt.job.attempt_name(), path.display()), &copy.display().to_string()).await {
+                Err(error) if format::lacks_file(&error.to_string()) => {}
+                copied => copied?,
+            }
+        }
+        Ok(storage.store_outputs_with(&origin, &attempt.job.files, made, has_failed, &report).await?)
     }
 
     pub(super) async fn terminate(&self, job: &Job) -> Result<(), String> {
@@ -287,6 +322,19 @@ impl Engine {
 /// The part of a private folder that is copied into the container, where each user may change it.
 fn shared_folder(folder: &StepFolder) -> PathBuf {
     folder.path().join(Path::new(FOLDER).file_name().unwrap_or_default())
+}
+
+/// Writes a tar file that has empty `folders`, and the inputs in the `shared` folder at their paths.
+fn pack(shared: &Path, folders: &[PathBuf], inputs: &BTreeMap<String, PathBuf>, to: &Path) -> io::Result<()> {
+    let (mut archive, relative) = (tar::Builder::new(fs::File::create(to)?), |path: &Path| path.iter().skip(1).collect::<PathBuf>());
+    archive.follow_symlinks(false);
+    folders.iter().try_for_each(|folder| archive.append_dir(relative(folder), shared))?;
+    let mut inputs: Vec<_> = inputs.iter().map(|(name, path)| (relative(path), shared.join(IN).join(name))).collect();
+    inputs.sort();
+    for (path, input) in inputs {
+        if input.is_dir() { archive.append_dir_all(path, input) } else { archive.append_path_with_name(input, path) }?;
+    }
+    archive.finish()
 }
 
 /// Makes the folder that a container begins with: the inputs, and a place for the results.

@@ -9,11 +9,12 @@ use serde_json::{Map, Value, json};
 
 use super::{
     super::{
-        job::{FOLDER, Job, KEY_LABEL, RESULTS_FOLDER, TMP, TOKEN_LABEL},
+        job::{Job, KEY_LABEL, TOKEN_LABEL},
         profiles::Profile,
         volumes::{RUN_LABEL, RunVolumes},
     },
     claims::CLAIM_ANNOTATION,
+    mounts,
     template::{FILES, PodTemplate, STEP},
 };
 
@@ -26,10 +27,7 @@ pub(super) const SECRET_ANNOTATION: &str = "quorus/secret";
 /// The entry of the Secret that says which files to copy. No variable has such a name.
 const TRANSFER_KEY: &str = ".transfer";
 const TRANSFER_FOLDER: &str = "/run/quorus";
-const FILES_VOLUME: &str = "quorus-files";
 const TRANSFER_VOLUME: &str = "quorus-transfer";
-const RESULTS_VOLUME: &str = "quorus-results";
-const TMP_VOLUME: &str = "quorus-tmp";
 const RUN_VOLUME: &str = "quorus-run";
 /// The least limits of the containers that copy files: in thousandths of a core, and in bytes.
 const COPY_CPU: u64 = 500;
@@ -75,27 +73,14 @@ impl Common {
         merge(&mut files, template.container(FILES).clone());
         merge(&mut step, step_of(job, secret));
         self.add_run_volume(job, &mut pod, &mut step);
-        let mut shared = Vec::new();
-        shared.extend(job.has_folder.then_some((FILES_VOLUME, FOLDER)));
-        shared.extend((!job.results.is_empty()).then_some((RESULTS_VOLUME, RESULTS_FOLDER)));
-        for path in job.result_paths().values().filter(|path| path.starts_with(TMP)) {
-            let has_it = |mount: &&Value| mount["mountPath"].as_str().is_some_and(|folder| path.starts_with(folder));
-            match step["volumeMounts"].as_array().into_iter().flatten().filter(has_it).collect::<Vec<_>>() {
-                mounts if mounts.is_empty() => shared.push((TMP_VOLUME, TMP)),
-                mounts => merge(&mut files, json!({"volumeMounts": mounts})),
-            }
-        }
-        for (name, path) in shared {
-            merge(&mut pod, json!({"spec": {"volumes": [{"name": name, "emptyDir": {}}]}}));
-            [&mut step, &mut files]
-                .into_iter()
-                .for_each(|container| merge(container, json!({"volumeMounts": [{"name": name, "mountPath": path}]})));
-        }
+        let of_step = mounts::add(job, &mut pod, &mut step, &mut files);
         if job.has_folder || has_store {
             let transfer = json!({"secretName": secret, "items": [{"key": TRANSFER_KEY, "path": "transfer.json"}]});
             merge(&mut pod, json!({"spec": {"volumes": [{"name": TRANSFER_VOLUME, "secret": transfer}]}}));
         }
-        let (fetch, store) = (job.has_folder.then(|| self.copier(FETCH, &files)), has_store.then(|| self.copier(STORE, &files)));
+        let fetch = job.has_folder.then(|| self.copier(FETCH, &files));
+        merge(&mut files, json!({"volumeMounts": of_step}));
+        let store = has_store.then(|| self.copier(STORE, &files));
         let keep = (self.has_sidecars && has_store).then(|| self.keeper(&files));
         let mut containers: Vec<Value> = fetch.into_iter().chain(keep).chain([step]).chain(store).collect();
         let last = containers.pop();
@@ -313,7 +298,7 @@ mod tests {
         let pod = pod(template, json!({"image": "debian", "files": {"out": ["a"]}}));
         let first = pod["spec"]["initContainers"].as_array().unwrap();
         assert_eq!(first.iter().map(|container| container["name"].as_str().unwrap()).collect::<Vec<_>>(), ["proxy", FETCH, KEEP, STEP]);
-        assert_eq!(first[3]["volumeMounts"], json!([{"name": "cache"}, {"name": FILES_VOLUME, "mountPath": FOLDER}]));
+        assert_eq!(first[3]["volumeMounts"], json!([{"name": "cache"}, {"name": "quorus-files", "mountPath": "/quorus"}]));
         assert!(first[3].get("envFrom").is_none());
         assert_eq!(pod["spec"]["containers"][0]["envFrom"], json!([{"secretRef": {"name": "s3"}}]));
     }
@@ -327,8 +312,17 @@ mod tests {
         let requests = json!({"cpu": "100m", "memory": "67108864"});
         assert_eq!(step["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "67108864"}}));
         assert_eq!(store["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "268435456"}}));
-        assert_eq!(store["volumeMounts"][0], json!({"name": "own", "mountPath": "/tmp"}));
+        assert!(mounts(store).contains(" own:/step/tmp "), "{store}");
         assert_eq!(pod["metadata"]["annotations"]["sidecar.istio.io/nativeSidecar"], "true");
+    }
+
+    /// Each mount of a container as `VOLUME:PATH`.
+    fn mounts(container: &Value) -> String {
+        let shown = |mount: &Value| {
+            let part = mount["subPath"].as_str().map(|part| format!("/{part}")).unwrap_or_default();
+            format!("{}{part}:{}", mount["name"].as_str().unwrap(), mount["mountPath"].as_str().unwrap())
+        };
+        container["volumeMounts"].as_array().unwrap().iter().map(shown).collect::<Vec<_>>().join(" ").replace("quorus-", "")
     }
 
     #[test]
@@ -336,8 +330,17 @@ mod tests {
         let with = json!({"image": "debian", "results": {"a": {"path": "/tmp/a"}, "b": {"path": "/tmp/b"}, "c": {"path": "/tmp/w/c"}}});
         let pod =
             pod("spec: {containers: [{name: step, volumeMounts: [{name: w, mountPath: /tmp/w}, {name: x, mountPath: /tmp/x}]}]}", with);
-        let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array().unwrap();
-        let names: Vec<_> = mounts.iter().map(|mount| mount["name"].as_str().unwrap()).collect();
-        assert_eq!(names, ["w", RESULTS_VOLUME, TMP_VOLUME, TRANSFER_VOLUME]);
+        assert_eq!(mounts(&pod["spec"]["containers"][0]), "results:/quorus/results w:/step/tmp/w tmp:/step/tmp transfer:/run/quorus");
+    }
+
+    #[test]
+    fn the_paths_of_a_step_replace_nothing_in_the_containers_that_copy_files() {
+        let paths = json!({"src": "/src", "app": "/src/bin/app", "tool": "/usr/bin/quorus"});
+        let pod = pod("spec: {}", json!({"image": "debian", "files": {"in": {"src": []}, "out": ["app", "tool"], "paths": paths}}));
+        let ([fetch, keep, step], store) = ([0, 1, 2].map(|at| mounts(&pod["spec"]["initContainers"][at])), &pod["spec"]["containers"][0]);
+        assert_eq!(fetch, "files:/quorus transfer:/run/quorus");
+        assert_eq!(step, "files:/quorus files/in/src:/src path-1:/usr/bin");
+        assert_eq!(keep, "files:/quorus files/in/src:/step/src path-1:/step/usr/bin transfer:/run/quorus");
+        assert_eq!(keep, mounts(store));
     }
 }

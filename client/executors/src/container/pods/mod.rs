@@ -7,6 +7,7 @@ mod api;
 mod claims;
 mod events;
 mod manifest;
+mod mounts;
 mod stamped;
 mod status;
 mod template;
@@ -164,19 +165,16 @@ impl Pods {
             claimed: Mutex::default(),
             known: Mutex::default(),
         };
-        pods.check_sample(settings, &[], "`--template`").await?;
+        pods.check_sample(settings, &[], "`--template`", false).await?;
         for (name, profile) in extras.profiles.for_pods() {
-            pods.check_sample(settings, std::slice::from_ref(profile), &format!("the profile `{name}`")).await?;
+            let (sample, is_guessed) = profile.sample()?;
+            pods.check_sample(settings, &[sample], &format!("the profile `{name}`"), is_guessed).await?;
         }
         Ok(pods)
     }
 
-    /// Lets the server check a pod, without creating it.
-    async fn check_sample(&self, settings: &Settings, profiles: &[Profile], source: &str) -> Result<(), String> {
-        let outputs = settings.storage.iter().map(|_| "sample".to_owned()).collect();
-        let (name, image, files) = ("quorus-sample".to_owned(), "sample".to_owned(), Files { outputs, ..Files::default() });
-        let (cpu, memory) = (settings.rules.cpu_max, settings.rules.memory_max);
-        let mut job = Job { name, image, has_folder: !files.is_empty(), files, cpu, memory, ..Job::default() };
+    /// Lets the server check a pod, without creating it. If a value `is_guessed`, only an unknown field or a wrong type is a mistake.
+    async fn check_sample(&self, settings: &Settings, profiles: &[Profile], source: &str, is_guessed: bool) -> Result<(), String> {
         let template = match self.common.template_with(profiles) {
             Ok(template) => template,
             // Steps with other profiles can run, and so can those with a second profile that allows more values.
@@ -185,10 +183,19 @@ impl Pods {
                 return Ok(());
             }
         };
+        let outputs = settings.storage.iter().filter(|_| template.only_without_outputs().is_none()).map(|_| "sample".to_owned()).collect();
+        let (name, image, files) = ("quorus-sample".to_owned(), "sample".to_owned(), Files { outputs, ..Files::default() });
+        let (cpu, memory) = (settings.rules.cpu_max, settings.rules.memory_max);
+        let mut job = Job { name, image, has_folder: settings.storage.is_some(), files, cpu, memory, ..Job::default() };
         template.lower_defaults(&mut job);
         match self.api.create("pods?dryRun=All&fieldValidation=Strict", &self.common.pod(&job, &template, "quorus-sample", "")).await {
             Ok(_) => Ok(()),
             Err(Refusal { code: Refusal::NOT_FOUND, message }) => Err(format!("Kubernetes would refuse the worker's pods: {message}")),
+            Err(Refusal { code, message }) if is_guessed && code != 400 => {
+                let remedy = "give each of its parameters `examples`";
+                warn!(target: LOG, error = message, source, "Kubernetes has refused a sample with guessed values; {remedy}");
+                Ok(())
+            }
             Err(refusal) if status::is_mistake(&refusal) => {
                 Err(format!("Kubernetes would refuse the worker's pods; change {source}: {}", refusal.message))
             }
@@ -202,12 +209,18 @@ impl Pods {
 
     /// Gives a job the resources of the template and of its profiles, where it only has the worker's maximum.
     pub(super) fn lower_defaults(&self, job: &mut Job, profiles: &[Profile]) -> Result<(), TaskError> {
-        self.template_for(job, profiles).map(|template| template.lower_defaults(job))
+        let template = self.template_for(job, profiles)?;
+        if let Some(field) = template.only_without_outputs().filter(|_| !job.files.outputs.is_empty() || !job.results.is_empty()) {
+            let why = "which Kubernetes does not allow for a step with `results` or `files.out`";
+            return Err(refused("ProfileNotAllowed", format!("a profile or the worker's `--template` gives the step `{field}`, {why}")));
+        }
+        template.lower_defaults(job);
+        Ok(())
     }
 
     fn template_for(&self, job: &Job, profiles: &[Profile]) -> Result<PodTemplate, TaskError> {
         self.common.template_with(profiles).map_err(|conflict| {
-            let names = job.profiles.join(", ");
+            let names = job.profiles.iter().map(|profile| profile.name.as_str()).collect::<Vec<_>>().join(", ");
             refused(
                 "ProfileNotAllowed",
                 format!("the step's profiles ({names}) and the worker's `--template` don't fit together: {conflict}"),
@@ -437,6 +450,7 @@ fn transfer_of(attempt: &Attempt) -> Option<String> {
     if storage.is_none() && job.results.is_empty() {
         return None;
     }
-    let (origin, results) = (Origin::of(&attempt.context), job.result_paths());
-    Some(json!(Transfer { storage: storage.unwrap_or_default(), origin, files: job.files.clone(), results }).to_string())
+    let results = job.result_paths().into_iter().map(|(name, path)| (name, mounts::seen_by_store(&path))).collect();
+    let (origin, files, paths) = (Origin::of(&attempt.context), job.files.clone(), job.paths.outputs.clone());
+    Some(json!(Transfer { storage: storage.unwrap_or_default(), origin, files, paths, results }).to_string())
 }

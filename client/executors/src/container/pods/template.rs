@@ -59,6 +59,10 @@ impl PodTemplate {
         Ok(Self(pod))
     }
 
+    pub(in super::super) fn value(&self) -> &Value {
+        &self.0
+    }
+
     /// This template with the profiles of a step.
     pub(super) fn with<'p>(&self, profiles: impl IntoIterator<Item = &'p Self>) -> Result<Self, Conflict> {
         combine(&self.0, &profiles.into_iter().map(|profile| &profile.0).collect::<Vec<_>>()).map(Self)
@@ -83,6 +87,11 @@ impl PodTemplate {
             Amounts { request: amount("requests"), limit: amount("limits") }
         };
         job.lower_defaults(amounts("cpu", 1000.0), amounts("memory", 1.0));
+    }
+
+    /// The first setting of the container `step` that Kubernetes allows in no init container. A step with outputs is one.
+    pub(super) fn only_without_outputs(&self) -> Option<&'static str> {
+        ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"].into_iter().find(|name| self.container(STEP).get(name).is_some())
     }
 
     /// True if the containers that copy files have a volume of the operator.

@@ -8,8 +8,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::super::{folder::open_to_all, job::FOLDER};
-use crate::files::{FileError, Files, IN, OUT, Origin, Storage, StoredFile};
+use super::{
+    super::{folder::open_to_all, job::FOLDER},
+    mounts::STEP_ROOT,
+};
+use crate::files::{FileError, Files, IN, Made, OUT, Origin, Storage, StoredFile};
 use crate::results::{self, Contents, Links};
 
 const RESULTS_MEMBER: &str = "results";
@@ -26,6 +29,9 @@ pub struct Transfer {
     pub(super) storage: String,
     pub(super) origin: Origin,
     pub(super) files: Files,
+    /// The outputs that are not in `out/`, with their paths in the step's container.
+    #[serde(default)]
+    pub(super) paths: BTreeMap<String, PathBuf>,
     /// The file of each result.
     #[serde(default)]
     pub(super) results: BTreeMap<String, PathBuf>,
@@ -47,13 +53,18 @@ impl Transfer {
         }
         // Without the mark, the outputs are only stored twice.
         drop(std::fs::write(Path::new(FOLDER).join(STORED_MARK), ""));
-        Storage::open(&self.storage)?.store_outputs(&self.origin, &self.files, Path::new(FOLDER)).await
+        self.store_outputs(false).await
+    }
+
+    async fn store_outputs(&self, has_failed: bool) -> Result<BTreeMap<String, StoredFile>, FileError> {
+        let report = |problem| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: problem})));
+        let made = Made { folder: FOLDER.into(), root: STEP_ROOT.into(), paths: self.paths.clone() };
+        Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, made, has_failed, &report).await
     }
 
     /// When the pod ends: prints the results and stores the outputs that there are, unless `store` has stored them.
     pub async fn keep(&self) -> Result<BTreeMap<String, StoredFile>, FileError> {
-        let folder = Path::new(FOLDER);
-        if folder.join(STORED_MARK).exists() {
+        if Path::new(FOLDER).join(STORED_MARK).exists() {
             return Ok(BTreeMap::new());
         }
         if let Some(line) = self.results() {
@@ -62,8 +73,7 @@ impl Transfer {
         if self.files.outputs.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let report = |problem| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: problem})));
-        Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, folder, true, &report).await
+        self.store_outputs(true).await
     }
 
     /// The results of the step, as a line for the log of `store` or `keep`. `None` if it names none.

@@ -2,7 +2,9 @@
 
 mod expressions;
 mod libraries;
+mod objects;
 mod pods;
+mod profiles;
 mod results;
 mod sizes;
 mod workflows;

@@ -132,7 +132,7 @@ fn a_shell_puts_the_name_of_the_pod_and_the_retry_into_a_command() {
     assert_eq!(execute(&spec(&text)["steps"][0]["with"], &json!({}), ":"), (Some(0), "it's 2 p 1\n".to_owned()));
     assert_eq!(only_pod(&text)["containers"][0]["env"][0]["valueFrom"]["fieldRef"]["fieldPath"], "metadata.name");
     assert_refused(&workflow("", "container: {image: '{{pod.name}}'}"), "has no value");
-    assert_refused(&workflow("", "container: {image: i, args: ['{{pod.name}}']}"), "entry point of the image");
+    assert_refused(&workflow("", "container: {image: i, args: ['{{pod.name}}']}"), "a shell has to run");
 }
 
 #[test]

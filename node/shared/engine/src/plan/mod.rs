@@ -34,7 +34,7 @@ pub use behind::{ApprovalsBehind, FoundDefinition, WorkflowApprovals, approvals_
 pub use build::{plan, plan_within};
 pub use builtin::{BUILTIN_QUEUE, BuiltIn, SECRET_MARKER};
 pub use flatten::STEPS_MAX;
-pub use kinds::{COMMAND_MEMBERS, container_cpu, container_memory};
+pub use kinds::{COMMAND_MEMBERS, STDIN_VARIABLE, container_cpu, container_memory};
 pub use matrix::{FIELDS, KINDS};
 pub(crate) use problem::did_you_mean;
 pub use problem::{COMPARED_BYTES_MAX, Hint, Problem};

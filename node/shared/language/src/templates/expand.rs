@@ -198,6 +198,7 @@ impl<'t> Expander<'t> {
             self.checks.entry(name).or_insert_with(|| parameters::compile(name, template, (size.age, self.with_patterns), self.problems));
         let (known, given) = parameters::check((path, name), with, compiled, self.problems);
         let schema = compiled.used.input_schema.as_ref().unwrap_or(&serde_json::Value::Null);
+        self.problems.extend(shipped::run_in_image(path, (template, schema), &given, &mut group.steps).err());
         Parameters { known: &known, given, schema, templates, size }.set_fields(
             &format!("{path}.group.steps"),
             &mut group.steps,

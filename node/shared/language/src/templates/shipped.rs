@@ -2,7 +2,9 @@
 
 use std::sync::OnceLock;
 
+use quorus_engine::{Problem, STDIN_VARIABLE};
 use quorus_proto::v1::{Step, StepTemplate, TemplateSpec, step::Kind};
+use serde_json::{Map, Value, json};
 
 use super::library::Entry;
 
@@ -14,13 +16,16 @@ macro_rules! texts {
 }
 
 /// The name and the text of each template that comes with Quorus.
-pub const SHIPPED: [(&str, &str); 10] = texts![
+pub const SHIPPED: [(&str, &str); 13] = texts![
     "download",
     "email",
     "git-checkout",
+    "kubectl",
     "kubectl-apply",
     "postgres-execute",
     "postgres-query",
+    "s3-get",
+    "s3-put",
     "slack",
     "sql",
     "sqlite",
@@ -79,4 +84,37 @@ pub(super) fn let_reads_repeat(template: &TemplateSpec, steps: &mut [Step]) {
             task.on_crash = 0;
         }
     }
+}
+
+/// If a use gives an `image`, its commands run in containers. `given` is the `with` of the use at `path`.
+pub(super) fn run_in_image(
+    path: &str,
+    (template, schema): (&TemplateSpec, &Value),
+    given: &Value,
+    steps: &mut [Step],
+) -> Result<(), Problem> {
+    if entry(&template.copied_from).is_none() || schema["properties"].get("image").is_none() {
+        return Ok(());
+    }
+    if given.is_string() {
+        let message = "this `with` can't be computed as a whole, because its `image` decides which workers run the steps";
+        return Err(Problem::error(format!("{path}.with"), "expression-not-allowed", message).with_hint("write each parameter"));
+    }
+    if given.get("image").is_none_or(|image| image == "") {
+        let problem = Problem::error(format!("{path}.with.profiles"), "missing-parameter", "`profiles` need an `image`");
+        return if given.get("profiles").is_none_or(|list| *list == json!([])) {
+            Ok(())
+        } else {
+            Err(problem.with_hint("add it to `with`"))
+        };
+    }
+    for step in steps {
+        let (Some(Kind::Task(task)), Some(with)) = (&mut step.kind, &mut step.with) else { continue };
+        let mut members: Map<String, Value> = serde_json::from_str(&with.json).unwrap_or_default();
+        let stdin = members.shift_remove("stdin");
+        members.extend([("image", "${input.image}"), ("profiles", "${input.profiles}")].map(|(key, value)| (key.into(), value.into())));
+        members.insert("env".to_owned(), json!({STDIN_VARIABLE: stdin}));
+        (task.r#type, with.json) = ("quorus.container".to_owned(), Value::Object(members).to_string());
+    }
+    Ok(())
 }

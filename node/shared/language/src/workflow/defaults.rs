@@ -6,9 +6,12 @@ use quorus_proto::v1::{
     Compensation, EmitStep, ErrorRule, GateStep, GroupStep, HttpStep, Step, StepDefaults, TaskStep, Template, compensation, gate_step,
     metric_query, step,
 };
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::{templates::origins::Origins, workflow::engine::Problem};
+use crate::{
+    templates::{fixed::is_literal, origins::Origins},
+    workflow::engine::Problem,
+};
 
 /// Maximum size of the defaults, counted once for each step and compensation that gets them.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -20,13 +23,18 @@ pub(crate) fn apply(
     origins: &mut Origins,
     problems: &mut Vec<Problem>,
 ) -> usize {
-    let exec = defaults.exec.as_ref().map(|exec| serde_json::from_str(&exec.json).unwrap_or(Value::Null));
-    if exec.as_ref().is_some_and(|exec| !exec.is_object()) {
-        let problem = Problem::error(format!("{origin}.exec"), "wrong-type", "`exec` must be a mapping");
-        problems.push(problem.with_hint("write what would stand in each `with`, for example `exec: {workdir: /srv/app}`"));
-    }
-    let (exec, bytes) = (exec.filter(Value::is_object), defaults.encoded_len());
-    let mut copier = Copier { origin, bytes, copied: 0, defaults: &defaults, exec, is_in_template: false, origins, problems };
+    let mut mapping = |name: &str, written: Option<&Template>, example: &str| {
+        let value = serde_json::from_str(&written?.json).unwrap_or(Value::Null);
+        let Value::Object(members) = value else {
+            let problem = Problem::error(format!("{origin}.{name}"), "wrong-type", format!("`{name}` must be a mapping"));
+            problems.push(problem.with_hint(format!("write what would stand in each `with`, for example `{name}: {example}`")));
+            return None;
+        };
+        Some(members)
+    };
+    let exec = mapping("exec", defaults.exec.as_ref(), "{workdir: /srv/app}");
+    let (container, bytes) = (mapping("container", defaults.container.as_ref(), "{profiles: [spot]}"), defaults.encoded_len());
+    let mut copier = Copier { origin, bytes, copied: 0, defaults: &defaults, exec, container, is_in_template: false, origins, problems };
     for (path, steps) in lists {
         copier.steps(path, steps);
     }
@@ -40,7 +48,8 @@ pub(crate) fn apply(
 struct Copier<'d> {
     origin: &'d str,
     defaults: &'d StepDefaults,
-    exec: Option<Value>,
+    exec: Option<Map<String, Value>>,
+    container: Option<Map<String, Value>>,
     /// Size of the defaults.
     bytes: usize,
     /// Size of all copies so far.
@@ -198,48 +207,72 @@ impl Copier<'_> {
             }
             fields.iter().for_each(|field| self.note(path, field, field));
         }
-        if task.r#type == "exec" && !self.is_in_template {
-            self.command(path, with);
+        match task.r#type.as_str() {
+            "exec" if !self.is_in_template => self.command(path, ("exec", self.exec.clone()), with),
+            "quorus.container" => self.command(path, ("container", self.container.clone()), with),
+            _ => {}
         }
     }
 
     /// Refuses a default with an expression for a step of a template, where `input` would mean something else.
     fn check_scope(&mut self, path: &str, what: &str, default: &str) {
         if self.is_in_template && default.contains("${") {
-            let message = format!("this step of a template can't get the computed {what} of `defaults.task`");
-            let hint = format!("give the {what} in the `defaults` of the use, where `input` has the template's parameters");
-            self.problems.push(Problem::error(format!("{path}.task"), "expression-not-allowed", message).with_hint(hint));
+            self.refuse_computed(&format!("{path}.task"), what, "task");
         }
     }
 
-    fn command(&mut self, path: &str, with: &mut Option<Template>) {
-        let Some(Value::Object(defaults)) = self.exec.clone() else { return };
+    fn refuse_computed(&mut self, path: &str, what: &str, kind: &str) {
+        let message = format!("this step of a template can't get the computed {what} of `defaults.{kind}`");
+        let hint = format!("give the {what} in the `defaults` of the use, where `input` has the template's parameters");
+        self.problems.push(Problem::error(path, "expression-not-allowed", message).with_hint(hint));
+    }
+
+    /// Adds `defaults.exec` or `defaults.container` to a `with`.
+    fn command(&mut self, path: &str, (kind, defaults): (&str, Option<Map<String, Value>>), with: &mut Option<Template>) {
+        let Some(defaults) = defaults else { return };
         let own = with.as_ref().map_or_else(|| Ok(Value::Object(Default::default())), |with| serde_json::from_str(&with.json));
         let mut own = match own {
             Ok(Value::Object(own)) => own,
-            Ok(_) => return self.not_added(path, "with", "exec"),
+            Ok(_) => return self.not_added(path, "with", kind),
             // The converter reports this.
             Err(_) => return,
         };
         for (key, default) in defaults {
             match (own.get_mut(&key), default) {
                 (None, default) => {
-                    self.note(path, &format!("with.{key}"), &format!("exec.{key}"));
+                    self.add(path, (kind, &key), &default);
                     own.insert(key, default);
                 }
                 (Some(Value::Object(variables)), Value::Object(default)) if key == "env" => {
                     for (name, value) in default {
                         if !variables.contains_key(&name) {
-                            self.note(path, &format!("with.env.{name}"), &format!("exec.env.{name}"));
+                            self.add(path, (kind, &format!("env.{name}")), &value);
                             variables.insert(name, value);
                         }
                     }
                 }
-                (Some(_), _) if key == "env" => self.not_added(path, "with.env", "exec.env"),
+                (Some(_), _) if key == "env" => self.not_added(path, "with.env", &format!("{kind}.env")),
+                (Some(profiles), default) if key == "profiles" => {
+                    self.check_member(path, (kind, &key), &default);
+                    // A computed list becomes an element. The worker takes its profiles in that place.
+                    let elements = |list: Value| if let Value::Array(elements) = list { elements } else { vec![list] };
+                    *profiles = [elements(default), elements(profiles.take())].concat().into();
+                }
                 (Some(_), _) => {}
             }
         }
         *with = Some(Template { json: Value::Object(own).to_string() });
+    }
+
+    fn add(&mut self, path: &str, (kind, member): (&str, &str), default: &Value) {
+        self.check_member(path, (kind, member), default);
+        self.note(path, &format!("with.{member}"), &format!("{kind}.{member}"));
+    }
+
+    fn check_member(&mut self, path: &str, (kind, member): (&str, &str), default: &Value) {
+        if self.is_in_template && !is_literal(default) {
+            self.refuse_computed(&format!("{path}.with"), &format!("`{member}`"), kind);
+        }
     }
 
     fn not_added(&mut self, path: &str, field: &str, default: &str) {

@@ -49,6 +49,7 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.GroupStep.sequential", 6),
     ("quorus.v1.Step.errors", 6),
     ("quorus.v1.StepDefaults.errors", 6),
+    ("quorus.v1.StepDefaults.container", 6),
     ("quorus.v1.Compensation.errors", 6),
     ("quorus.v1.Compensation.use", 6),
     ("quorus.v1.Compensation.group", 6),

@@ -139,3 +139,33 @@ fn a_computed_default_queue_is_refused_for_the_steps_of_a_template() {
   steps: [{id: own, task: {type: w}}, {id: u, «use»: {name: t}}]",
     );
 }
+
+#[test]
+fn the_defaults_for_containers_reach_templates_and_come_before_a_step_s_profiles() {
+    let text = |defaults: &str, own: &str| {
+        format!(
+            "{{{defaults} templates: {{t: {{steps: [{{id: a, task: {{type: quorus.container}}, with: {own}}}]}}}}, steps: [{{id: u, use: t}}]}}"
+        )
+    };
+    let defaults = "defaults: {container: {image: i, env: {A: a, B: b}, profiles: [all]}},";
+    let short = plan(&text(defaults, "{env: {B: own}, profiles: '${input.more}'}"));
+    assert_eq!(short.definition, plan(&text("", "{env: {B: own, A: a}, profiles: [all, '${input.more}'], image: i}")).definition);
+    assert!(short.warnings.is_empty(), "{:?}", short.warnings);
+    assert_eq!(needed_format(&short.workflow).map(|needed| needed.format), Some(6));
+    let computed = text("defaults: {container: {env: {A: '${input.a}'}}},", "{image: i}");
+    only("expression-not-allowed", &computed.replace("use: t", "«use»: {name: t}"));
+}
+
+#[test]
+fn a_shipped_template_runs_in_a_container_if_it_gets_an_image() {
+    let types = |with: &str| {
+        let loaded = plan(&format!("{{steps: [{{id: u, use: quorus/kubectl, with: {{action: get, arguments: [jobs], {with}}}}}]}}"));
+        assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
+        let plan = quorus_engine::plan(&loaded.definition).unwrap();
+        plan.steps.iter().filter_map(|step| step.kind.task()).map(|task| task.task_type.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(types(""), ["exec"; 2]);
+    assert_eq!(types("image: '${input.image}', profiles: [deploy]"), ["quorus.container"; 2]);
+    only("missing-parameter", "{steps: [{id: u, use: quorus/s3-get, with: {key: a, profiles: «[deploy]»}}]}");
+    only("expression-not-allowed", "{steps: [{id: u, use: quorus/s3-get, with: «'${input}'»}]}");
+}

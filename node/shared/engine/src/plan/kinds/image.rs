@@ -15,12 +15,15 @@ const OWN: [(&str, &str); 6] = [
     ("args", "a list of texts or numbers"),
     ("cpu", "a number of cores, such as 2, 0.5 or `500m`, or `request` and `limit` with such numbers"),
     ("memory", "a size of at least 6MiB, such as `512MiB` or `2GiB`, or `request` and `limit` with such sizes"),
-    ("profiles", "a list of names"),
+    ("profiles", "a list of names, or of mappings with `name` and `with`"),
     ("volume", "an absolute path, such as `/work`"),
 ];
 /// Members of other tools that only the operator of a worker may set.
 const OF_OPERATOR: [&str; 9] =
     ["volumes", "mounts", "privileged", "user", "network", "ports", "gpus", "service_account", "security_context"];
+
+/// A container has no stdin. The commands of shipped templates get theirs in this variable, as JSON.
+pub const STDIN_VARIABLE: &str = "QUORUS_STDIN";
 
 /// Docker refuses less memory.
 const MEMORY_BYTES_MIN: u64 = 6 << 20;
@@ -60,8 +63,11 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
         Some(_) => return vec![missing(&path)],
         None => return vec![missing(&format!("{step}.task.type"))],
     };
-    let (shared, others): (Map<_, _>, Map<_, _>) = members.clone().into_iter().partition(|(name, _)| SHARED.contains(&name.as_str()));
+    let (mut shared, others): (Map<_, _>, Map<_, _>) = members.clone().into_iter().partition(|(name, _)| SHARED.contains(&name.as_str()));
+    let mut take = |member: &str, name: &str| shared.get_mut(member)?.as_object_mut()?.shift_remove(name);
+    let (paths, _) = (take("files", "paths"), take("env", STDIN_VARIABLE));
     let mut problems = command::check(step, Some(&Value::Object(shared)));
+    problems.extend(paths.iter().flat_map(|paths| check_paths(&format!("{path}.files.paths"), paths, &members["files"])));
     // An image has a command of its own.
     problems.retain(|problem| problem.code != "missing-command");
     let mut has_unknown = false;
@@ -83,12 +89,10 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
         problems.push(missing(&path));
     }
     for (name, result) in members.get("results").and_then(Value::as_object).into_iter().flatten() {
-        if result["path"].as_str().is_some_and(|file| !["/tmp/", "/quorus/results/", "${"].iter().any(|start| file.starts_with(start))) {
-            let problem = warning(
-                &format!("{path}.results.{name}.path"),
-                "wrong-type",
-                "in a container, `path` must be below /tmp, so the step will fail",
-            );
+        if result["path"].as_str().is_some_and(|file| !file.contains("${") && file.strip_prefix('/').is_none_or(|rest| !rest.contains('/')))
+        {
+            let message = "in a container, `path` must be absolute and in a folder, such as /tmp/version, so the step will fail";
+            let problem = warning(&format!("{path}.results.{name}.path"), "wrong-type", message);
             problems.push(problem.with_hint(format!("leave it out, and write the file $QUORUS_RESULTS/{name}")));
         }
     }
@@ -98,6 +102,39 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
         problems.push(warning(&format!("{path}.args"), "wrong-type", message).with_hint("write `command` as a list"));
     }
     problems
+}
+
+/// Checks the member `paths` of `files`.
+fn check_paths(path: &str, paths: &Value, files: &Value) -> Vec<Problem> {
+    let wrong = |path: &str, what: String| warning(path, "wrong-type", format!("{what}, so the step will fail"));
+    let Some(paths) = paths.as_object() else {
+        let what = "`paths` takes a mapping from the names of files to absolute paths";
+        return Vec::from_iter((!is_computed(paths) && !paths.is_null()).then(|| wrong(path, what.to_owned())));
+    };
+    let (inputs, outputs) = (files["in"].as_object().into_iter().flat_map(Map::keys), files["out"].as_array().into_iter().flatten());
+    let names: Vec<&str> = inputs.map(String::as_str).chain(outputs.filter_map(Value::as_str)).collect();
+    let are_known = !is_computed(&files["in"]) && !is_computed(&files["out"]) && names.iter().all(|name| !name.contains(['*', '?', '$']));
+    let check = |(name, place): (&String, &Value)| {
+        let path = format!("{path}.{name}");
+        if are_known && !names.contains(&name.as_str()) {
+            return Some(wrong(&path, format!("neither `in` nor `out` has `{name}`")));
+        }
+        let is_path = place.as_str().is_some_and(|place| place.starts_with(['/', '$']));
+        (!is_path).then(|| wrong(&path, format!("`{name}` takes an absolute path, such as /src")))
+    };
+    paths.iter().filter_map(check).collect()
+}
+
+fn is_profile(value: &Value) -> bool {
+    match value {
+        Value::String(_) | Value::Null => true,
+        Value::Array(profiles) => profiles.iter().all(is_profile),
+        Value::Object(members) => {
+            let has_values = value["with"].is_object() || value["with"].is_null() || is_computed(&value["with"]);
+            value["name"].is_string() && has_values && members.keys().all(|member| member == "name" || member == "with")
+        }
+        Value::Bool(_) | Value::Number(_) => false,
+    }
 }
 
 fn hint(name: &str) -> Hint {
@@ -124,7 +161,7 @@ fn fits(name: &str, value: &Value) -> bool {
         ("cpu" | "memory", Value::Object(parts)) => {
             parts.iter().all(|(part, value)| matches!(part.as_str(), "request" | "limit") && !value.is_object() && fits(name, value))
         }
-        ("profiles", Value::Array(names)) => names.iter().all(Value::is_string),
+        ("profiles", Value::Array(_)) => is_profile(value),
         ("volume", Value::String(path)) => path.starts_with(['/', '$']),
         ("args" | "cpu" | "memory" | "profiles" | "volume", Value::Null) => true,
         _ => false,
@@ -151,11 +188,16 @@ mod tests {
             (json!({"image": "a", "cpu": "two"}), "s.with.cpu wrong-type"),
             (json!({"image": "a", "env": ["A=1"]}), "s.with.env wrong-type"),
             (json!({"image": "a", "command": "a", "args": ["b"]}), "s.with.args wrong-type"),
+            (json!({"image": "a", "profiles": [{"name": "b", "claim": "c"}]}), "s.with.profiles wrong-type"),
+            (json!({"image": "a", "files": {"out": ["b"], "paths": {"c": "/out/c"}}}), "s.with.files.paths.c wrong-type"),
+            (json!({"image": "a", "files": {"out": ["b"], "paths": {"b": "out/b"}}}), "s.with.files.paths.b wrong-type"),
+            (json!({"image": "a", "results": {"b": {"path": "/b"}}}), "s.with.results.b.path wrong-type"),
         ] {
             assert_eq!(found(&with), [expected], "{with}");
         }
         let full = json!({"image": "a:${input.tag}", "command": ["a"], "args": [1], "cpu": 0.5, "memory": "${input.gib}GiB"});
-        for with in [full, json!({"image": "a"}), json!("${input.with}")] {
+        let placed = json!({"image": "a", "files": {"out": ["b"], "paths": {"b": "/out/b"}}, "profiles": ["c", {"name": "d", "with": {}}]});
+        for with in [full, placed, json!({"image": "a"}), json!("${input.with}")] {
             assert!(found(&with).is_empty(), "{with}");
         }
     }

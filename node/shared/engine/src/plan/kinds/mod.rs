@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 pub use command::COMMAND_MEMBERS;
 pub(crate) use errors::ErrorRule;
-pub use image::{container_cpu, container_memory};
+pub use image::{STDIN_VARIABLE, container_cpu, container_memory};
 
 use super::expressions::{Compiler, ExpressionPosition};
 use super::task::{PlannedPool, PlannedTask, RetryPolicy};

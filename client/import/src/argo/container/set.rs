@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{
+use crate::argo::{
     Refusal,
     document::At,
     graph::in_reading_order,
@@ -18,10 +18,12 @@ const SHARED: [&str; 5] = ["\"volumeMounts\"", "\"ports\"", "localhost", "127.0.
 const MAIN: &str = "main";
 
 impl Converter<'_, '_> {
-    pub(super) fn container_set(&mut self, template: &At<'_>, scope: &Scope<'_>, name: &str) -> Result<Body, Refusal> {
+    pub(in crate::argo) fn container_set(&mut self, template: &At<'_>, scope: &Scope<'_>, name: &str) -> Result<Body, Refusal> {
         const HINT: &str = "make each container a step, and share files by `volume`";
         let set = template.need("containerSet")?;
-        let text = set.value.to_string();
+        let without_image = |container: &At<'_>| without(container.value, &["image"]).to_string();
+        let text =
+            set.list("containers").iter().map(without_image).chain([without(set.value, &["containers"]).to_string()]).collect::<String>();
         if SHARED.iter().any(|sign| text.contains(sign)) || !template.list("inputs.artifacts").is_empty() {
             return Err(set.refusal("these containers share files or the network, and steps in pods of their own can't", HINT));
         }
@@ -30,6 +32,9 @@ impl Converter<'_, '_> {
             return Err(at.refusal("this can't be converted for a `containerSet`", HINT));
         }
         set.allow("containers");
+        for place in template.list("outputs.artifacts").iter().filter_map(|artifact| artifact.get("s3")) {
+            place.refuse("this can't be converted for a `containerSet`", HINT);
+        }
         self.note(&set, "each container becomes a step with a pod of its own");
         let containers = set.need("containers")?.elements();
         let ids: BTreeMap<String, String> = containers.iter().map(|at| (at.name(), scope.unit.new_id(&at.name()))).collect();
@@ -53,12 +58,13 @@ impl Converter<'_, '_> {
 
 /// A template that has one container of its set as its `container`.
 fn with_container(template: &Value, container: &Value, keeps_outputs: bool) -> Value {
-    let without = |value: &Value, fields: &[&str]| {
-        let mut rest = value.as_object().cloned().unwrap_or_default();
-        rest.retain(|key, _| !fields.contains(&key.as_str()));
-        Value::Object(rest)
-    };
     let mut alone = without(template, if keeps_outputs { &["containerSet"] } else { &["containerSet", "outputs"] });
     alone["container"] = without(container, &["dependencies"]);
     alone
+}
+
+fn without(mapping: &Value, fields: &[&str]) -> Value {
+    let mut rest = mapping.as_object().cloned().unwrap_or_default();
+    rest.retain(|key, _| !fields.contains(&key.as_str()));
+    Value::Object(rest)
 }

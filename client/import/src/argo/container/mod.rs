@@ -1,29 +1,33 @@
 //! Converts the templates that run a pod: `container` and `script`.
 
+mod files;
+mod set;
+
 use serde_json::{Map, Value, json};
 
+use self::files::Places;
+pub(super) use self::files::file_name;
 use super::{
     Refusal,
     command::{Around, expanded},
     document::At,
     obstacles::unless_copied,
     pod,
-    scope::{File, Outputs, Scope},
+    scope::{Outputs, Scope},
     template::{Body, Converter, is_pod, member_of},
-    text::{Piece, Text, embedded, kebab, shell_word, snake},
+    text::{Text, kebab},
 };
 
 /// The variables of Argo that have a value only in a pod. The last one needs a `retryStrategy`.
 const OF_POD: [(&str, &str); 2] = [("pod.name", "$ARGO_POD_NAME"), ("retries", "$((QUORUS_ATTEMPT - 1))")];
 /// The variables that only Argo gives to a container.
 const OF_ARGO: &str = "ARGO_WORKFLOW_NAME ARGO_NODE_ID ARGO_TEMPLATE ARGO_DEADLINE ARGO_PROGRESS_FILE";
-/// The beginning of the name of an output file that may be missing. A pattern selects these files, because it may match nothing.
-const OPTIONAL: &str = "optional_";
 
 impl Converter<'_, '_> {
     pub(super) fn container(&mut self, template: &At<'_>, mut scope: Scope<'_>, id: String) -> Result<Body, Refusal> {
         let container = template.get("script").map_or_else(|| template.need("container"), Ok)?;
-        container.allow(&format!("name image command args source env workingDir resources {}", pod::OF_CONTAINER));
+        container.allow(&format!("name image command args source env workingDir resources readinessProbe {}", pod::OF_CONTAINER));
+        self.leave_out(&container, "readinessProbe");
         let whole = container.value.to_string();
         for name in OF_ARGO.split(' ').filter(|name| whole.contains(name) && container.list("env").iter().all(|own| own.name() != *name)) {
             container.refuse(format!("Argo sets `{name}`, and Quorus does not"), "read the variables QUORUS_* in the command");
@@ -34,7 +38,7 @@ impl Converter<'_, '_> {
                 scope.values.extend(path.map(|path| (format!("{list}.{}.path", one.name()), path)));
             }
         }
-        let (mut around, mut rest, mut made) = (Around::default(), Map::new(), Map::new());
+        let (mut around, mut rest) = (Around::default(), Map::new());
         let (mut env, mut in_pod) = (Map::new(), scope.clone());
         in_pod.of_pod = &OF_POD[..if template.get("retryStrategy").is_some() { 2 } else { 1 }];
         for variable in container.list("env").iter().filter(|variable| variable.get("valueFrom").is_none()) {
@@ -46,8 +50,11 @@ impl Converter<'_, '_> {
                 env.insert(variable.name(), value.written());
             }
         }
-        let files = template.pass(input_files(template, &scope, &mut around, &mut env));
-        let outputs = self.made(template, &scope, &id, (&mut around, &mut made, &mut env), files);
+        let (made, outputs) = self.files(template, &id, Places::new(&container, &scope, &mut around, &mut env));
+        let has_outputs = made.contains_key("results") || made.get("files").is_some_and(|files| files.get("out").is_some());
+        for at in ["lifecycle", "livenessProbe", "startupProbe"].iter().filter_map(|key| container.get(key)).filter(|_| has_outputs) {
+            at.refuse("a step with outputs is an init container, which can't have this", "let the command do it, or set a time limit");
+        }
         rest.extend((!env.is_empty()).then(|| ("env".to_owned(), env.into())));
         if let Some(folder) = container.get("workingDir") {
             rest.insert("workdir".to_owned(), scope.text(&folder)?.written());
@@ -109,71 +116,6 @@ impl Converter<'_, '_> {
         }
     }
 
-    /// Adds the results and the files of a step to its `with`. `given` has the files that it needs.
-    fn made(
-        &mut self,
-        template: &At<'_>,
-        scope: &Scope<'_>,
-        id: &str,
-        (around, with, env): (&mut Around, &mut Map<String, Value>, &mut Map<String, Value>),
-        given: Map<String, Value>,
-    ) -> Outputs {
-        let (mut outputs, mut results, mut made) = (Outputs::new(), Map::new(), Vec::new());
-        // The worker reads a `path` from a volume of its own, which it mounts at `/tmp`.
-        let mounts = [template.list("container.volumeMounts"), template.list("script.volumeMounts")].concat();
-        let has_volume_in_tmp = mounts.iter().filter_map(|mount| mount.get("mountPath")).any(|path| path.text().starts_with("/tmp"));
-        let text_at = |at: &At<'_>, key: &str| at.pass(at.need(key).and_then(|value| scope.text(&value)));
-        if self.definitions.needs_result(template) {
-            around.keeps_output = true;
-            results.insert("result".to_owned(), json!({}));
-            outputs.insert("result".to_owned(), format!("steps.{id}.output.results.result"));
-        }
-        for parameter in template.list("outputs.parameters") {
-            parameter.allow("name value valueFrom description globalName");
-            self.leave_out(&parameter, "description globalName");
-            let key = format!("parameters.{}", parameter.name());
-            let Some(from) = parameter.get("valueFrom") else {
-                outputs.insert(key, text_at(&parameter, "value").expression());
-                continue;
-            };
-            let (name, mut result) = (member_of(&key), Map::new());
-            let path = from.pass(from.only("path default").map(|()| text_at(&from, "path")));
-            if matches!(path.0.first(), Some(Piece::Literal(start)) if start.starts_with("/tmp/")) && !has_volume_in_tmp {
-                result.insert("path".to_owned(), path.written());
-            } else {
-                let path = path_word(&path, &format!("result_{name}"), env);
-                around.after.push(format!("[ ! -e {path} ] || cp {path} \"$QUORUS_RESULTS/{name}\""));
-            }
-            result.extend(from.get("default").map(|_| ("default".to_owned(), text_at(&from, "default").written())));
-            outputs.insert(key, format!("steps.{id}.output.results.{name}"));
-            results.insert(name, result.into());
-        }
-        for artifact in template.list("outputs.artifacts") {
-            artifact.allow("name path optional archive artifactGC globalName");
-            self.leave_out(&artifact, "archive artifactGC globalName");
-            let name = file_name(&artifact);
-            let (path, file) =
-                (path_word(&text_at(&artifact, "path"), &format!("out_{name}"), env), format!("steps.{id}.output.files.{name}"));
-            let copy = format!("cp -RH {path} \"$QUORUS_OUT/{name}\"");
-            let (copy, file, name) = match artifact.is_true("optional") {
-                true => (format!("[ ! -e {path} ] || {copy}"), format!("(has({file}) ? {file} : null)"), format!("{OPTIONAL}*")),
-                false => (copy, file, name),
-            };
-            around.after.push(copy);
-            outputs.insert(format!("artifacts.{}", artifact.name()), file);
-            made.extend((!made.contains(&name)).then_some(name));
-        }
-        let files = [("in", (!given.is_empty()).then(|| given.into())), ("out", (!made.is_empty()).then(|| made.into()))];
-        let files: Map<String, Value> = files.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
-        with.extend(
-            [("results", results), ("files", files)]
-                .into_iter()
-                .filter(|(_, map)| !map.is_empty())
-                .map(|(key, map)| (key.to_owned(), map.into())),
-        );
-        outputs
-    }
-
     /// The limits for the mutexes and semaphores of a template, and for the `parallelism` of its workflow.
     fn limits(&mut self, template: &At<'_>, scope: &Scope<'_>) -> Result<Vec<String>, Refusal> {
         let mut limits = Vec::new();
@@ -230,65 +172,6 @@ pub(super) fn outputs_in_details(template: &At<'_>) -> Option<Outputs> {
     is_pod(template).then(|| results.chain(files).collect())
 }
 
-fn file_name(output: &At<'_>) -> String {
-    format!("{}{}", if output.is_true("optional") { OPTIONAL } else { "" }, snake(&output.name()))
-}
-
 fn computed_lock(template: &At<'_>) -> Refusal {
     template.refusal("the name of a `Limit` can't be computed", "write a `Limit` whose `key` reads the run")
-}
-
-/// The files that a step needs. They are copied to their paths before its command.
-fn input_files(
-    template: &At<'_>,
-    scope: &Scope<'_>,
-    around: &mut Around,
-    env: &mut Map<String, Value>,
-) -> Result<Map<String, Value>, Refusal> {
-    let mut files = Map::new();
-    for artifact in template.list("inputs.artifacts") {
-        let Some(file) = scope.files.get(&artifact.name()) else { continue };
-        let (name, path) = (snake(&artifact.name()), scope.text(&artifact.need("path")?)?);
-        let target = path_word(&path, &format!("in_{name}"), env);
-        let folder = match path.fixed() {
-            Some(path) => path.trim_end_matches('/').rsplit_once('/').map(|(folder, _)| shell_word(folder)),
-            None => Some(format!("\"$(dirname {target})\"")),
-        };
-        let folder = folder.filter(|folder| !["", "/tmp"].contains(&folder.as_str()));
-        let mut lines = Vec::from_iter(folder.map(|folder| format!("mkdir -p {folder}")));
-        lines.push(match file {
-            File::Stored(expression) | File::Part(expression, _) => {
-                files.insert(name.clone(), embedded(expression).into());
-                let part = if let File::Part(_, part) = file { format!("/{}", shell_word(part)) } else { String::new() };
-                // With `-T`, a folder becomes the content of the path, also if that exists.
-                format!("cp -RT \"$QUORUS_IN/{name}\"{part} {target}")
-            }
-            // Its download has made it a stored file.
-            File::Remote(_) => continue,
-            File::Raw(text) => {
-                let variable = format!("FILE_{}", name.to_uppercase());
-                env.insert(variable.clone(), text.written());
-                format!("printf %s \"${variable}\" >{target}")
-            }
-        });
-        if let Some(mode) = artifact.get("mode") {
-            let mode = mode.value.as_u64().ok_or_else(|| mode.refusal("this must be a number", "for example 0755"))?;
-            lines.push(format!("chmod {}{mode:o} {target}", if artifact.is_true("recurseMode") { "-R " } else { "" }));
-        }
-        if artifact.is_true("optional") && !matches!(file, File::Raw(_)) {
-            lines = vec![format!("if [ -e \"$QUORUS_IN/{name}\" ]; then {}; fi", lines.join("; "))];
-        }
-        around.before.extend(lines);
-    }
-    Ok(files)
-}
-
-/// A path as one word of the shell. A computed one is read from a variable, so that it is never code.
-fn path_word(path: &Text, name: &str, env: &mut Map<String, Value>) -> String {
-    if let Some(fixed) = path.fixed() {
-        return shell_word(&fixed);
-    }
-    let variable = format!("PATH_{}", name.to_uppercase());
-    env.insert(variable.clone(), path.written());
-    format!("\"${variable}\"")
 }

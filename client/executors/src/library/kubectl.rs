@@ -1,0 +1,291 @@
+//! The command of `quorus/kubectl`. Its first step acts on objects of Kubernetes, and its second one waits for their state.
+
+use std::{collections::BTreeMap, io, path::Path, process::Stdio, sync::Arc, time::Duration};
+
+use quorus_engine::Formula;
+use quorus_rules::Backoff;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::{Cause, Failure, folder, log, write, write_result};
+
+/// What a condition can read: the whole object, and its usual members.
+const NAMES: [&str; 6] = ["object", "kind", "metadata", "spec", "status", "data"];
+/// The shortest and the longest pause between two looks at an object.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// A larger object would leave no room for the other results.
+const OBJECT_BYTES_MAX: usize = 512 * 1024;
+/// The annotation in which `kubectl apply` repeats an object. It may have 256 KiB.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+#[derive(Deserialize)]
+pub(super) struct Parameters {
+    context: String,
+    until: String,
+    fail_if: String,
+    values: BTreeMap<String, String>,
+    #[serde(flatten)]
+    work: Work,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Work {
+    Act(Action),
+    Wait { objects: Vec<Reference> },
+}
+
+#[derive(Deserialize)]
+struct Action {
+    action: String,
+    manifest: Value,
+    namespace: String,
+    arguments: Vec<String>,
+    patch_type: String,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Reference {
+    kind: String,
+    api_version: String,
+    namespace: String,
+    name: String,
+}
+
+impl Reference {
+    fn of(object: &Value) -> Self {
+        let metadata = &object["metadata"];
+        let [kind, api_version, namespace, name] = [&object["kind"], &object["apiVersion"], &metadata["namespace"], &metadata["name"]]
+            .map(|text| text.as_str().unwrap_or_default().to_owned());
+        Self { kind, api_version, namespace, name }
+    }
+
+    fn get(&self, format: &str) -> Vec<String> {
+        let group = self.api_version.split_once('/').map(|(group, version)| format!(".{version}.{group}")).unwrap_or_default();
+        let object = format!("{}{group}/{}", self.kind, self.name);
+        vec!["get".to_owned(), format!("--namespace={}", self.namespace), object, format!("--output={format}")]
+    }
+}
+
+pub(super) async fn run(Parameters { context, until, fail_if, values, work }: Parameters) -> Result<(), Failure> {
+    // A mistake in a condition must show before anything is changed.
+    let conditions = Conditions::new(&until, &fail_if)?;
+    let mut objects = Vec::new();
+    match &work {
+        Work::Act(action) => objects = act(&context, action).await?,
+        Work::Wait { objects: references } if references.is_empty() => {
+            return Err(Failure(Cause::Missing, "the action has returned no object, so there is none to wait for".to_owned()));
+        }
+        Work::Wait { objects: references } => {
+            for reference in references {
+                objects.push(wait(&context, reference, &conditions).await?);
+            }
+        }
+    }
+    let (references, mut found) = (objects.iter().map(Reference::of).collect::<Vec<_>>(), BTreeMap::new());
+    write_result("objects", &json!(references).to_string())?;
+    write_object(objects.first())?;
+    let is_last = matches!(work, Work::Wait { .. }) || (until.is_empty() && fail_if.is_empty());
+    for (name, path) in values.iter().filter(|_| is_last) {
+        let Some(first) = references.first() else { break };
+        found.insert(name, kubectl(&context, &first.get(&format!("jsonpath={path}"))).await?);
+    }
+    write_result("values", &json!(found).to_string())
+}
+
+async fn act(context: &str, given: &Action) -> Result<Vec<Value>, Failure> {
+    let text = given.manifest.as_str().map_or_else(|| given.manifest.to_string(), str::to_owned);
+    let input = folder("QUORUS_IN").ok().map(|inputs| inputs.join("manifest")).filter(|file| file.exists());
+    // The worker removes this folder, also after a signal.
+    let own = folder(crate::results::VARIABLE)?.join("manifest");
+    let file = match (input, text.trim().is_empty()) {
+        (Some(_), false) => return Err(Failure(Cause::Invalid, "give either `manifest` or `file`".to_owned())),
+        (None, true) if given.arguments.is_empty() => {
+            return Err(Failure(Cause::Invalid, "give `manifest`, `file` or `arguments`, which name the objects".to_owned()));
+        }
+        (input, true) => input,
+        (None, false) => write(&own, &text).map(|()| Some(own))?,
+    };
+    let has_kind = |file: &Path| {
+        std::fs::read_to_string(file)
+            .is_ok_and(|text| serde_saphyr::from_str::<Value>(&text).is_ok_and(|object| object["kind"].is_string()))
+    };
+    let mut words = given.words(file.as_deref(), file.as_deref().is_some_and(|file| given.action == "patch" && has_kind(file)));
+    let printed = match kubectl(context, &words).await {
+        Err(Failure(_, why)) if given.action == "apply" && why.contains("metadata.annotations: Too long") => {
+            log("an object is too large for the annotation of `kubectl apply`, so the server applies the manifest");
+            words.extend(["--server-side", "--force-conflicts"].map(str::to_owned));
+            kubectl(context, &words).await?
+        }
+        Err(Failure(cause, why)) if why.contains("cannot use generate name with apply") => {
+            return Err(Failure(cause, format!("{why}; write `action: create`")));
+        }
+        printed => printed?,
+    };
+    if given.action == "delete" {
+        printed.lines().for_each(|name| log(&format!("{name} is deleted")));
+        return Ok(Vec::new());
+    }
+    objects_in(&printed)
+}
+
+impl Action {
+    /// A patch that `has_kind` names its object itself.
+    fn words(&self, file: Option<&Path>, has_kind: bool) -> Vec<String> {
+        let (mut words, is_patch) = (vec![self.action.clone(), format!("--namespace={}", self.namespace)], self.action == "patch");
+        words.extend(self.arguments.iter().cloned());
+        words.extend(file.filter(|_| !is_patch || has_kind).map(|file| format!("--filename={}", file.display())));
+        if is_patch {
+            words.push(format!("--type={}", self.patch_type));
+            words.extend(file.map(|file| format!("--patch-file={}", file.display())));
+        }
+        let last: &[&str] = if self.action == "delete" { &["--ignore-not-found", "--output=name"] } else { &["--output=json"] };
+        words.into_iter().chain(last.iter().map(|word| (*word).to_owned())).collect()
+    }
+}
+
+/// The objects in the output of kubectl. A `List` stands for its items.
+fn objects_in(printed: &str) -> Result<Vec<Value>, Failure> {
+    let mut objects = Vec::new();
+    for object in serde_json::Deserializer::from_str(printed).into_iter::<Value>() {
+        let mut object = object.map_err(|_| Failure(Cause::Invalid, "kubectl has printed no JSON; check `arguments`".to_owned()))?;
+        let is_list = object["kind"] == "List";
+        match object.get_mut("items").and_then(Value::as_array_mut).filter(|_| is_list) {
+            Some(items) => objects.append(items),
+            None => objects.push(object),
+        }
+    }
+    Ok(objects)
+}
+
+async fn wait(context: &str, reference: &Reference, conditions: &Conditions) -> Result<Value, Failure> {
+    let (name, mut pauses, mut told) = (format!("{}/{}", reference.kind, reference.name), Backoff::new(PAUSES.0, PAUSES.1), String::new());
+    loop {
+        let why = match kubectl(context, &reference.get("json")).await {
+            Ok(printed) => {
+                let object = objects_in(&printed)?.pop().unwrap_or_default();
+                match conditions.judge(&object) {
+                    Verdict::Ready => return Ok(object),
+                    Verdict::Waiting(why) => why,
+                    Verdict::Failed => {
+                        write_object(Some(&object))?;
+                        return Err(Failure(Cause::Failed, format!("{name} meets `fail_if`{}", last_message(&object))));
+                    }
+                }
+            }
+            Err(Failure(Cause::Missing, _)) => return Err(Failure(Cause::Missing, format!("{name} was deleted during the wait"))),
+            Err(Failure(Cause::Other, why)) if !why.contains("(Forbidden)") => why,
+            Err(failure) => return Err(failure),
+        };
+        if std::mem::replace(&mut told, why.clone()) != why {
+            log(&format!("waits for {name}: {why}"));
+        }
+        tokio::time::sleep(pauses.failed()).await;
+    }
+}
+
+/// What an object says about its own state.
+fn last_message(object: &Value) -> String {
+    let conditions = object["status"]["conditions"].as_array().into_iter().flatten().rev();
+    let mut messages = std::iter::once(&object["status"]).chain(conditions).filter_map(|part| part["message"].as_str());
+    messages.next().map(|message| format!(": {message}")).unwrap_or_default()
+}
+
+struct Conditions {
+    until: Option<Formula>,
+    fail_if: Option<Formula>,
+}
+
+#[derive(Debug, PartialEq)]
+enum Verdict {
+    Ready,
+    Failed,
+    Waiting(String),
+}
+
+impl Conditions {
+    fn new(until: &str, fail_if: &str) -> Result<Self, Failure> {
+        let compile = |name: &str, source: &str| {
+            (!source.is_empty()).then(|| Formula::compile(source, &NAMES)).transpose().map_err(|problems| {
+                let why = problems.iter().map(|problem| problem.message.as_str()).collect::<Vec<_>>().join("; ");
+                Failure(Cause::Invalid, format!("`{name}` is no valid condition: {why}. It can read {}", NAMES.join(", ")))
+            })
+        };
+        Ok(Self { until: compile("until", until)?, fail_if: compile("fail_if", fail_if)? })
+    }
+
+    /// A condition without a value does not hold. Most members of `status` appear only with time.
+    fn judge(&self, object: &Value) -> Verdict {
+        let documents = NAMES.map(|name| Arc::new(if name == "object" { object } else { &object[name] }.clone()));
+        if self.fail_if.as_ref().is_some_and(|condition| condition.holds(&documents).unwrap_or(false)) {
+            return Verdict::Failed;
+        }
+        match self.until.as_ref().map_or(Ok(true), |condition| condition.holds(&documents)) {
+            Ok(true) => Verdict::Ready,
+            Ok(false) => Verdict::Waiting("`until` is false".to_owned()),
+            Err(error) => Verdict::Waiting(format!("`until` has no value yet: {error}")),
+        }
+    }
+}
+
+fn write_object(object: Option<&Value>) -> Result<(), Failure> {
+    let text = json!(object.cloned().map(for_history)).to_string();
+    if text.len() > OBJECT_BYTES_MAX {
+        log("`object` is null, because it has more than 512 KiB; `values` can read parts of it");
+        return write_result("object", "null");
+    }
+    write_result("object", &text)
+}
+
+/// The data of a Secret is in base64, so no worker would mask it.
+fn for_history(mut object: Value) -> Value {
+    object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut).map(|all| all.shift_remove(LAST_APPLIED));
+    if object["kind"] == "Secret" {
+        object.as_object_mut().into_iter().for_each(|members| members.retain(|name, _| name != "data" && name != "stringData"));
+    }
+    object
+}
+
+/// Returns the standard output. The messages of a failure become one line.
+async fn kubectl(context: &str, words: &[String]) -> Result<String, Failure> {
+    let mut command = Command::new("kubectl");
+    command.arg(format!("--context={context}")).args(words).stdin(Stdio::null()).kill_on_drop(true);
+    let output = command.output().await.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Failure(Cause::Invalid, "`kubectl` was not found; install it, or give an `image`".to_owned()),
+        _ => Failure(Cause::Other, format!("`kubectl` can't be started: {error}")),
+    })?;
+    let messages = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() {
+        messages.lines().for_each(log);
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let why = messages.lines().map(|line| line.trim().trim_start_matches("error: ")).collect::<Vec<_>>().join(" ");
+    Err(Failure(if why.contains("(NotFound)") { Cause::Missing } else { Cause::Other }, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_counts_before_a_success_and_a_missing_member_decides_nothing() {
+        let conditions = Conditions::new("status.succeeded > 0", "status.failed > 0").unwrap();
+        let judge = |status: Value| conditions.judge(&json!({"status": status}));
+        assert_eq!([judge(json!({"succeeded": 1})), judge(json!({"succeeded": 1, "failed": 1}))], [Verdict::Ready, Verdict::Failed]);
+        assert!([json!(null), json!({"active": 1})].map(judge).iter().all(|verdict| matches!(verdict, Verdict::Waiting(_))));
+        assert!(matches!(Conditions::new("state.phase == 'Done'", ""), Err(Failure(Cause::Invalid, _))));
+    }
+
+    #[test]
+    fn the_data_of_a_secret_stays_out_of_the_output() {
+        let secret = json!({"kind": "Secret", "metadata": {"annotations": {LAST_APPLIED: "czNjcmV0"}}, "data": {"a": "czNjcmV0"}});
+        assert_eq!(for_history(secret), json!({"kind": "Secret", "metadata": {"annotations": {}}}));
+    }
+
+    #[test]
+    fn the_objects_of_several_documents_and_lists_keep_their_order() {
+        let objects = objects_in(r#"{"kind": "A"} {"kind": "List", "items": [{"kind": "B"}, {"kind": "C", "items": []}]}"#).unwrap();
+        assert_eq!(objects.iter().map(|object| &object["kind"]).collect::<Vec<_>>(), ["A", "B", "C"]);
+    }
+}

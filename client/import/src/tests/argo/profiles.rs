@@ -1,0 +1,101 @@
+//! Profiles with parameters, the workflow's own profile, and the paths of files.
+
+use serde_json::{Value, json};
+
+use super::{assert_refused, converted, document, evaluated, has_note, spec, workflow};
+
+const V: &str = "arguments: {parameters: [{name: v, value: a}]}";
+const LIBRARY: &str = "templates: [{name: job, container: {image: i}}]";
+const CALL: &str = "steps: [[{name: s, templateRef: {name: library, template: job}}]]";
+
+#[test]
+fn a_computed_text_of_a_pod_becomes_a_parameter_of_its_profile() {
+    let env = "env: [{name: A, valueFrom: {secretKeyRef: {name: 'db-{{workflow.parameters.v}}', key: '${input.k}'}}}]";
+    let text = workflow(V, &format!("metadata: {{labels: {{a: '{{{{workflow.parameters.v}}}}'}}}}, container: {{image: i, {env}}}"));
+    let profile = converted(&text).profiles.remove("w-main").unwrap();
+    assert_eq!(profile["pod"]["metadata"]["labels"]["a"], "${input.v}");
+    let key = &profile["pod"]["spec"]["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"];
+    assert_eq!(*key, json!({"name": "db-${input.v}", "key": "$${input.k}"}));
+    assert_eq!(Vec::from_iter(profile["input_schema"]["properties"].as_object().unwrap().keys()), ["v"]);
+    assert_eq!(spec(&text)["steps"][0]["with"]["profiles"], json!([{"name": "w-main", "with": {"v": "${input.v}"}}]));
+    assert!(has_note(&converted(&text), "can give the profile `w-main` any `v`"));
+}
+
+#[test]
+fn only_the_texts_of_a_patch_can_be_computed() {
+    let patched = |patch: &str| {
+        workflow(V, &format!("podSpecPatch: {}, container: {{image: i}}", json!(patch.replace('@', "{{workflow.parameters.v}}"))))
+    };
+    let profiles = converted(&patched("containers: [{name: main, resources: {limits: {nvidia.com/gpu: @}}}]")).profiles;
+    assert_eq!(profiles["w-main"]["pod"]["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"], "${input.v}");
+    for patch in ["tolerations: @", "securityContext: {runAsUser: @}", "nodeSelector: {@: a}", "nodeSelector: @"] {
+        assert_refused(&patched(patch), "only the texts in a profile");
+    }
+    assert_refused(&workflow(V, "nodeSelector: {'{{workflow.parameters.v}}': a}, container: {image: i}"), "a key in a profile");
+}
+
+#[test]
+fn a_shared_template_gets_the_account_of_its_workflow_from_the_defaults() {
+    let text = document("WorkflowTemplate", "library", LIBRARY) + &workflow("serviceAccountName: robot", CALL);
+    let spec = spec(&text);
+    assert_eq!(
+        (&spec["steps"][0], &spec["defaults"]["container"]),
+        (&json!({"id": "s", "use": "library.job"}), &json!({"profiles": ["w-pods"]}))
+    );
+    assert_eq!(
+        converted(&text).profiles["w-pods"]["pod"]["spec"],
+        json!({"serviceAccountName": "robot", "automountServiceAccountToken": true})
+    );
+}
+
+#[test]
+fn a_field_that_a_template_replaces_or_that_is_computed_is_no_default() {
+    let pods = |fields: &str, own: &str| {
+        let result = converted(&workflow(&format!("{V}\nschedulerName: s\n{fields}"), &format!("{own}, container: {{image: i}}")));
+        assert_eq!(result.profiles["w-pods"]["pod"], json!({"spec": {"schedulerName": "s"}}));
+        result
+            .profiles
+            .into_iter()
+            .filter(|(name, _)| name != "w-pods")
+            .map(|(_, profile)| profile["pod"]["spec"].clone())
+            .collect::<Value>()
+    };
+    assert_eq!(pods("nodeSelector: {a: all}", "nodeSelector: {b: own}"), json!([{"nodeSelector": {"b": "own"}}]));
+    assert_eq!(pods("tolerations: [{key: a}]", "podSpecPatch: 'tolerations: [{key: b}]'"), json!([{"tolerations": [{"key": "b"}]}]));
+    assert_eq!(pods("nodeSelector: {a: '{{workflow.parameters.v}}'}", "timeout: 1m"), json!([{"nodeSelector": {"a": "${input.v}"}}]));
+    let without_token = json!([{"automountServiceAccountToken": false, "serviceAccountName": "own"}]);
+    assert_eq!(pods("automountServiceAccountToken: false", "serviceAccountName: own"), without_token);
+}
+
+#[test]
+fn the_worker_gives_files_their_paths_unless_that_would_differ_from_argo() {
+    let text = |container: &str, input: &str, output: &str| {
+        let files = format!("inputs: {{artifacts: [{{name: a, path: {input}}}]}}, outputs: {{artifacts: [{{name: a, path: {output}}}]}}");
+        workflow("volumes: [{name: d, emptyDir: {}}]", &format!("{files}, container: {{image: i, {container}}}"))
+    };
+    let paths = |container, input, output| spec(&text(container, input, output))["steps"][0]["with"]["files"]["paths"].take();
+    assert_eq!(paths("args: [go]", "/src", "/out/report"), json!({"a_in": "/src", "a": "/out/report"}));
+    assert_eq!(paths("command: [go]", "/src", "/src/bin"), json!({"a_in": "/src", "a": "/src/bin"}));
+    assert_eq!(paths("command: [go]", "/src", "/out/report"), json!({"a_in": "/src"}), "the image may have something in /out");
+    assert_eq!(paths("command: [sh, -c, 'chmod +x /run']", "/run", "/tmp/b"), json!({"a": "/tmp/b"}));
+    assert_eq!(paths("command: [go], volumeMounts: [{name: d, mountPath: /tmp}]", "/tmp/a", "/tmp/b"), Value::Null);
+    assert!(has_note(&converted(&text("args: [go]", "/src", "/out/report")), "/out begins empty"));
+    let mounted = "volumeMounts: [{name: d, mountPath: /data}]";
+    assert_eq!(paths(mounted, "/data/a", "/data/b"), json!({"a_in": "/data/a", "a": "/data/b"}));
+    assert_refused(&text(mounted, "/data/a", "/data/b").replace("emptyDir: {}", "hostPath: {path: /d}"), "copy this input into the volume");
+    for output in ["/app/report", "/report.json"] {
+        assert_refused(&text("args: [go]", "/src", output), "would get an empty folder");
+    }
+    assert_refused(&text("command: [go], lifecycle: {}", "/src", "/tmp/b"), "is an init container");
+}
+
+#[test]
+fn the_name_of_a_pod_in_an_input_differs_for_each_item() {
+    let job =
+        "{name: job, inputs: {parameters: [{name: to, value: '{{pod.name}}'}]}, container: {image: i, args: ['{{inputs.parameters.to}}']}}";
+    let main = "{name: main, steps: [[{name: s, template: job, withItems: [a, b]}]]}";
+    let spec = spec(&document("Workflow", "w", &format!("entrypoint: main\ntemplates: [{main}, {job}]")));
+    let name =
+        |uid, index| evaluated(&spec["steps"][0]["for_each"]["steps"][0]["with"]["args"], &json!({"run": {"uid": uid}, "index": index}));
+    assert!(name("a", 0) == name("a", 0) && name("a", 0) != name("a", 1) && name("a", 0) != name("b", 0));
+}

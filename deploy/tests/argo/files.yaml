@@ -1,0 +1,95 @@
+---
+# Files without a `command`, a computed path, and an optional output that is missing.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: no-command
+  annotations:
+    expect: '{"output": {"out": "a\nb"}}'
+spec:
+  entrypoint: main
+  arguments: {parameters: [{name: name, value: report}]}
+  templates:
+    - name: main
+      steps:
+        - [{name: make, template: make}]
+        - [{name: cat, templateRef: {name: tools, template: cat}, arguments: {artifacts: [{name: file, from: "{{steps.make.outputs.artifacts.folder}}"}]}}]
+      outputs:
+        parameters: [{name: out, valueFrom: {parameter: "{{steps.cat.outputs.parameters.out}}"}}]
+        artifacts: [{name: folder, from: "{{steps.make.outputs.artifacts.folder}}"}]
+    - name: make
+      container: {image: IMAGE, args: [sh, -c, "mkdir -p /out/report; echo a >/out/report/1; echo b >/out/report/2"]}
+      outputs: {artifacts: [{name: folder, path: "/out/{{workflow.parameters.name}}"}, {name: core, path: /tmp/core, optional: true}]}
+---
+# A start gives the folder that `no-command` has made. The command may change its mode.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: given-file
+  annotations:
+    expect: '{"output": {"out": "a\nb"}, "input": {"file_file": "FOLDER"}}'
+spec:
+  entrypoint: main
+  templates:
+    - name: main
+      inputs: {artifacts: [{name: file, path: /data/file}]}
+      container: {image: IMAGE, command: [sh, -c, "chmod u+x /data/file/1 && cat /data/file/* >/tmp/out"]}
+      outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}
+---
+# An output is packed with the name of its folder, and an input is unpacked. The default repository is the same bucket.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: bucket
+  annotations:
+    expect: '{"output": {"out": "a\nb, tree/ tree/1 tree/2"}}'
+spec:
+  entrypoint: main
+  templates:
+    - name: main
+      steps:
+        - [{name: make, template: make}]
+        - [{name: read, template: read}]
+      outputs: {parameters: [{name: out, valueFrom: {parameter: "{{steps.read.outputs.parameters.out}}"}}]}
+    - name: make
+      container: {image: IMAGE, command: [sh, -c, "mkdir /tmp/tree; echo a >/tmp/tree/1; echo b >/tmp/tree/2"]}
+      outputs:
+        artifacts:
+          - name: tree
+            path: /tmp/tree
+            s3:
+              endpoint: ENDPOINT
+              insecure: true
+              bucket: files
+              key: "argo/{{workflow.name}}.tgz"
+              accessKeySecret: {name: s3, key: AWS_ACCESS_KEY_ID}
+              secretKeySecret: {name: s3, key: AWS_SECRET_ACCESS_KEY}
+    - name: read
+      inputs:
+        artifacts:
+          - {name: tree, path: /tree, s3: {key: "argo/{{workflow.name}}.tgz"}}
+          - {name: packed, path: /packed.tgz, archive: {none: {}}, s3: {key: "argo/{{workflow.name}}.tgz"}}
+          - {name: absent, path: /absent, optional: true, s3: {key: argo/absent}}
+      container:
+        image: IMAGE
+        command: [sh, -c, 'test ! -e /absent -a -z "$AWS_ACCESS_KEY_ID" && echo "$(cat /tree/*)," $(tar -tzf /packed.tgz | sed "s,^tree$,tree/,") >/tmp/out']
+      outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}
+---
+# A failed step still writes its folder to S3, as single objects.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: report-of-failure
+  annotations:
+    expect: '{"output": {"out": "Failed: 1 test failed"}}'
+spec:
+  entrypoint: main
+  templates:
+    - name: main
+      steps:
+        - [{name: test, template: test, continueOn: {failed: true}}]
+        - [{name: cat, templateRef: {name: tools, template: cat}, arguments: {artifacts: [{name: file, s3: {key: argo/reports}}]}}]
+      outputs: {parameters: [{name: out, valueFrom: {parameter: "{{steps.test.status}}: {{steps.cat.outputs.parameters.out}}"}}]}
+    - name: test
+      container: {image: IMAGE, command: [sh, -c, "mkdir /tmp/reports; echo 1 test failed >/tmp/reports/unit; exit 1"]}
+      outputs: {artifacts: [{name: reports, path: /tmp/reports, archive: {none: {}}, s3: {key: argo/reports}}]}
