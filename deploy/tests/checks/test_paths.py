@@ -32,7 +32,8 @@ def test_files_and_results_have_the_paths_that_an_image_expects(cluster, runtime
     cluster.start("failed", {"args": ["sh", "-c", "echo kept >/out/a; exit 3"], "files": output})
     assert cluster.end("paths", "succeeded")["output"] == ["a\none\ntwo\n" * 2, "7", 3]
     assert "did not make /out/a" in cluster.failure("missing")["message"]
-    assert cluster.failure("link")["type"] == "FileRefused"
+    # podman follows the link inside of the container, which has no processes any more.
+    assert cluster.failure("link")["type"] in {"FileRefused", "OutputMissing"}
     assert cluster.failure("failed")["details"]["files"]["a"]["bytes"] == len("kept\n")
 
 

@@ -51,23 +51,39 @@ pub(super) struct Definitions<'d> {
 #[derive(Default)]
 pub(super) struct Registry {
     names: BTreeMap<String, String>,
-    values: BTreeMap<String, Value>,
+    /// Each value, and how often it was named.
+    values: BTreeMap<String, (Value, usize)>,
     taken: UniqueNames,
 }
 
 impl Registry {
     pub(super) fn name(&mut self, wanted: &str, value: &Value) -> String {
-        let mut sorted = value.clone();
-        sorted.sort_all_objects();
-        let name = self.names.entry(sorted.to_string()).or_insert_with(|| self.taken.take(wanted, '-')).clone();
-        self.values.entry(name.clone()).or_insert_with(|| value.clone());
+        let name = self.names.entry(sorted(value)).or_insert_with(|| self.taken.take(wanted, '-')).clone();
+        self.values.entry(name.clone()).or_insert_with(|| (value.clone(), 0)).1 += 1;
         name
+    }
+
+    /// Takes back one call of [`Self::name`]. After the last one, another value can get the name.
+    pub(super) fn release(&mut self, name: &str) {
+        let Some((value, uses)) = self.values.get_mut(name) else { return };
+        *uses -= 1;
+        if *uses == 0 {
+            self.names.remove(&sorted(value));
+            self.values.remove(name);
+            self.taken.give_back(name);
+        }
     }
 
     /// The value in the spelling that it had first.
     pub(super) fn value(&self, name: &str) -> Value {
-        self.values.get(name).cloned().unwrap_or_default()
+        self.values.get(name).map(|(value, _)| value.clone()).unwrap_or_default()
     }
+}
+
+fn sorted(value: &Value) -> String {
+    let mut sorted = value.clone();
+    sorted.sort_all_objects();
+    sorted.to_string()
 }
 
 impl<'d> Definitions<'d> {

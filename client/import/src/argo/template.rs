@@ -44,6 +44,8 @@ pub(super) struct Converter<'c, 'd> {
     own: BTreeMap<Key, Option<Result<Signature, Refusal>>>,
     /// The templates whose steps it has made.
     pub(super) visited: BTreeSet<Key>,
+    /// The name of a profile for each time that it has asked for one.
+    pub(super) named: Vec<String>,
 }
 
 /// A converted template of a library.
@@ -140,6 +142,7 @@ impl<'c, 'd> Converter<'c, 'd> {
             recursive: BTreeMap::new(),
             own: BTreeMap::new(),
             visited: BTreeSet::new(),
+            named: Vec::new(),
         }
     }
 

@@ -178,4 +178,8 @@ impl UniqueNames {
         }
         name
     }
+
+    pub(super) fn give_back(&mut self, name: &str) {
+        self.taken.remove(name);
+    }
 }

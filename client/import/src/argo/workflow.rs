@@ -133,11 +133,14 @@ fn workflow<'d>(definitions: &Definitions<'d>, document: &'d Document) -> Result
         let mut settings = settings.clone();
         loop {
             let mut converter = Converter::new(definitions, document, Some(settings.clone()));
-            let interface = document.obstacles.collect(|| converter.workflow(&settings, fixed))?;
+            let interface = document.obstacles.collect(|| converter.workflow(&settings, fixed));
             let replaced: Vec<_> =
                 converter.needs.pod_fields.difference(&settings.per_step).filter(|key| settings.get(key).is_some()).cloned().collect();
+            if interface.is_err() || !replaced.is_empty() {
+                converter.named.iter().for_each(|name| definitions.profiles.borrow_mut().release(name));
+            }
             if replaced.is_empty() {
-                return Ok::<_, Vec<Diagnostic>>((converter.result, interface));
+                return interface.map(|interface| (converter.result, interface));
             }
             settings.per_step.extend(replaced);
         }

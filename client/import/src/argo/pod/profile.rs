@@ -131,6 +131,7 @@ impl Converter<'_, '_> {
         profile["pod"] = pod;
         let (namespace, definition) = (self.document.namespace().unwrap_or_default(), self.definitions.name(self.document));
         let name = self.definitions.profiles.borrow_mut().name(&kebab(&format!("{namespace}-{definition}-{part}")), &profile);
+        self.named.push(name.clone());
         self.result.profiles.insert(name.clone(), self.definitions.profiles.borrow().value(&name));
         if parameters.known.is_empty() {
             return name.into();

@@ -214,19 +214,18 @@ podSpecPatch: '{"containers": [{"name": "main", "resources": {"limits": {"cpu": 
         result.definitions[0]["spec"]["steps"][0]["with"],
         json!({"image": "i", "cpu": {"limit": "${input.cores}"}, "memory": {"limit": "1Gi"}, "profiles": ["w-main"]})
     );
-    let pod = json!({"serviceAccountName": "robot", "automountServiceAccountToken": true, "containers": [{"name": "step", "env": [key]}]});
-    assert_eq!(json!(result.profiles), json!({"w-main": {"namespaces": ["default"], "pod": {"spec": pod}}}));
+    let (all, own) =
+        (json!({"serviceAccountName": "robot", "automountServiceAccountToken": true}), json!([{"name": "step", "env": [key]}]));
+    let profile = |spec: Value| json!({"namespaces": ["default"], "pod": {"spec": spec}});
+    assert_eq!(json!(result.profiles), json!({"w-main": profile(json!({"containers": own})), "w-pods": profile(all)}));
 }
 
 #[test]
-fn templates_of_a_library_are_shared_and_get_the_profile_of_their_caller() {
+fn templates_of_a_library_for_the_cluster_are_shared_with_all() {
     let library = document("ClusterWorkflowTemplate", "tools", &format!("templates: [{SAY}]"));
     let call = "steps: [[{name: a, templateRef: {name: tools, template: say, clusterScope: true}}]]";
     assert_eq!(converted(&library).definitions[0]["metadata"], json!({"name": "tools.say", "namespace": "cluster"}));
-    assert_eq!(
-        spec(&(library + &workflow("serviceAccountName: robot", call)))["steps"],
-        json!([{"id": "a", "use": "cluster/tools.say", "with": {"workflow_profiles": ["w-pods"]}}])
-    );
+    assert_eq!(spec(&(library + &workflow("serviceAccountName: robot", call)))["steps"], json!([{"id": "a", "use": "cluster/tools.say"}]));
 }
 
 #[test]
@@ -294,13 +293,13 @@ fn what_can_not_be_kept_is_refused_with_its_line_and_a_hint() {
         ("containerSet: {volumeMounts: [{name: v}], containers: []}", "share files or the network"),
         ("daemon: true, container: {image: i}", "can't be converted"),
         ("container: {image: i, command: [sh, -c, 'echo $ARGO_NODE_ID']}", "Argo sets `ARGO_NODE_ID`"),
-        ("resource: {action: create}", "`resource` can't be converted"),
+        ("resource: {action: create, novelty: 1}", "`novelty` can't be converted"),
         ("container: {image: '{{workflow.parameters.typo}}'}", "has no value"),
         ("container: {image: '{{=sprig.randAlpha(5)}}'}", "`sprig.randAlpha` in this expression"),
-        ("nodeSelector: {run: '{{workflow.name}}'}, container: {image: i}", "can't be computed"),
-        ("podSpecPatch: 'hostname: {{workflow.name}}', container: {image: i}", "can't be computed"),
+        ("nodeSelector: {'{{workflow.name}}': a}, container: {image: i}", "can't be computed"),
+        ("podSpecPatch: 'priority: {{workflow.name}}', container: {image: i}", "can be computed"),
         ("retryStrategy: {expression: 'asInt(lastRetry.duration) < 9'}, container: {image: i}", "lastRetry.duration"),
-        ("outputs: {artifacts: [{name: a, path: /a}]}, container: {image: i}", "entry point of the image"),
+        ("outputs: {artifacts: [{name: a, path: /app/a}]}, container: {image: i}", "would get an empty folder"),
         ("steps: [[{name: a, templateRef: {name: absent, template: say}}]]", "is not among the files"),
         ("dag: {tasks: [{name: a, template: say, depends: a}]}", "depends on itself"),
         ("dag: {tasks: [{name: a, template: say}, {name: b, template: say, depends: a.Errored}]}", "errors from failures"),

@@ -14,15 +14,15 @@ fn a_start_with_the_name_that_a_parameter_has_in_argo_is_refused() {
 }
 
 #[test]
-fn a_start_sets_the_inputs_of_the_entry_point_unless_a_profile_needs_them() {
-    let inputs = "inputs: {parameters: [{name: zone, default: a}, {name: target, default: production}, {name: word, description: any}]}";
-    let pod = "nodeSelector: {zone: '{{inputs.parameters.zone}}'}, container: {image: '{{inputs.parameters.target}}'}";
+fn a_start_sets_the_inputs_of_the_entry_point_unless_a_fixed_field_needs_them() {
+    let inputs = "inputs: {parameters: [{name: tries, default: '2'}, {name: target, default: production}, {name: word, description: any}]}";
+    let pod = "retryStrategy: {limit: '{{inputs.parameters.tries}}'}, container: {image: '{{inputs.parameters.target}}'}";
     let result = converted(&workflow("", &format!("{inputs}, {pod}")));
     let spec = &result.definitions[0]["spec"];
     let properties = json!({"word": {"description": "any", "type": "string"}, "target": {"default": "production", "type": "string"}});
     assert_eq!((&spec["input_schema"]["properties"], &spec["input_schema"]["required"]), (&properties, &json!(["word"])));
     assert_eq!(spec["steps"][0]["with"]["image"], "${input.target}");
-    assert!(has_note(&result, "a start can't set `zone`"));
+    assert!(has_note(&result, "a start can't set `tries`"));
 }
 
 #[test]
@@ -145,9 +145,9 @@ fn a_refusal_names_each_obstacle_once() {
         "w",
         "entrypoint: main\nnovelty: 1\ntemplates:\n\
          - {name: main, steps: [[{name: a, template: one}, {name: b, template: two}], [{name: c, template: one, when: '{{steps.a.outputs.result}} == 1'}]]}\n\
-         - {name: one, serviceAccountName: robot, resource: {action: get}}\n\
+         - {name: one, plugin: {hello: {}}}\n\
          - {name: two, memoize: {}, container: {image: '{{node.name}}', tty: true, args: ['{{=sprig.randAlpha(1)}}']}}",
     );
     let subjects: Vec<String> = obstacles(&text).iter().map(|message| message.split('`').nth(1).unwrap().to_owned()).collect();
-    assert_eq!(subjects, ["novelty", "resource", "memoize", "{{node.name}}", "tty", "sprig.randAlpha"]);
+    assert_eq!(subjects, ["novelty", "plugin", "memoize", "{{node.name}}", "tty", "sprig.randAlpha"]);
 }

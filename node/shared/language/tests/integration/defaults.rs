@@ -166,6 +166,6 @@ fn a_shipped_template_runs_in_a_container_if_it_gets_an_image() {
     };
     assert_eq!(types(""), ["exec"; 2]);
     assert_eq!(types("image: '${input.image}', profiles: [deploy]"), ["quorus.container"; 2]);
-    only("missing-parameter", "{steps: [{id: u, use: quorus/s3-get, with: {key: a, profiles: «[deploy]»}}]}");
+    only("missing-parameter", "{steps: [{id: u, use: quorus/s3-get, with: {key: a, «profiles»: [deploy]}}]}");
     only("expression-not-allowed", "{steps: [{id: u, use: quorus/s3-get, with: «'${input}'»}]}");
 }

@@ -272,8 +272,8 @@ fn every_error_code_is_listed() {
     used.remove("max-interval");
     // And these are words of OpenAPI.
     used.retain(|word| !["date-time", "x-extensible-enum"].contains(&word.as_str()));
-    // The importer looks for this program, and never shows this code.
-    used.retain(|word| !["argo-server", "needs-workflow"].contains(&word.as_str()));
+    // The importer looks for this program, names this Secret, and never shows this code.
+    used.retain(|word| !["argo-server", "artifact-repository", "needs-workflow"].contains(&word.as_str()));
     // These are names of shipped templates.
     used.retain(|word| !root().join(format!("node/shared/language/library/{word}.yaml")).exists());
     // The rules for applying name some of these.
