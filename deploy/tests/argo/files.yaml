@@ -93,3 +93,43 @@ spec:
     - name: test
       container: {image: IMAGE, command: [sh, -c, "mkdir /tmp/reports; echo 1 test failed >/tmp/reports/unit; exit 1"]}
       outputs: {artifacts: [{name: reports, path: /tmp/reports, archive: {none: {}}, s3: {key: argo/reports}}]}
+---
+# A text becomes a file without a `command`.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: raw
+  annotations:
+    expect: '{"output": {"out": "shop: north $HOME"}}'
+spec:
+  entrypoint: main
+  arguments: {parameters: [{name: file, value: conf/shops/north.yaml}]}
+  templates:
+    - name: main
+      inputs:
+        artifacts:
+          - name: settings
+            path: /etc/app/settings
+            raw: {data: "shop: {{=sprig.trimSuffix(sprig.ext(workflow.parameters.file), sprig.base(workflow.parameters.file))}} $HOME"}
+      container: {image: IMAGE, args: [cp, /etc/app/settings, /tmp/out]}
+      outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}
+---
+# Repositories, with a login and with a branch as the revision.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: repository
+  annotations:
+    expect: '{"output": {"out": "second, first"}}'
+spec:
+  entrypoint: main
+  templates:
+    - name: main
+      inputs:
+        artifacts:
+          - name: latest
+            path: /latest
+            git: {repo: SERVER/private/shop.git, usernameSecret: {name: git, key: user}, passwordSecret: {name: git, key: password}}
+          - {name: old, path: /old, git: {repo: SERVER/shop.git, revision: release}}
+      container: {image: IMAGE, args: [sh, -c, 'test -d /latest/.git && echo "$(cat /latest/version), $(cat /old/version)" >/tmp/out']}
+      outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}

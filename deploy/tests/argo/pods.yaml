@@ -146,3 +146,23 @@ spec:
         command: [sh, -c, 'until [ -e /tmp/started ]; do sleep 1; done; echo has started']
         lifecycle: {postStart: {exec: {command: [touch, /tmp/started]}}}
         livenessProbe: {exec: {command: ["true"]}}
+---
+# Kubernetes puts a variable from a Secret into an argument and into another variable. The start gives an undeclared parameter.
+apiVersion: argoproj.io/v1alpha1
+kind: Workflow
+metadata:
+  name: variables
+  annotations:
+    expect: '{"output": {"out": "boxes db://boxes@north $(OTHER)"}, "input": {"shop": "north"}}'
+spec:
+  entrypoint: main
+  templates:
+    - name: main
+      container:
+        image: IMAGE
+        args: [sh, -c, 'echo "$0 $URL $1" >/tmp/out', $(UNIT), $(OTHER)]
+        terminationMessagePolicy: FallbackToLogsOnError
+        env:
+          - {name: UNIT, valueFrom: {secretKeyRef: {name: units, key: unit}}}
+          - {name: URL, value: "db://$(UNIT)@{{workflow.parameters.shop}}"}
+      outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}

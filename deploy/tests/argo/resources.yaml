@@ -98,3 +98,27 @@ metadata:
 spec:
   entrypoint: main
   templates: [{name: main, resource: {action: get, flags: [secret, units]}}]
+---
+# A manifest and an output have the same name of the pod.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: named-after-pod
+  annotations:
+    expect: '{"output": {"out": "found"}}'
+spec:
+  entrypoint: main
+  serviceAccountName: robot
+  templates:
+    - name: main
+      steps:
+        - [{name: create, template: create}]
+        - [{name: get, template: get, arguments: {parameters: [{name: name, value: "{{steps.create.outputs.parameters.name}}"}]}}]
+      outputs: {parameters: [{name: out, valueFrom: {parameter: "{{steps.get.outputs.parameters.out}}"}}]}
+    - name: create
+      resource: {action: create, manifest: "{apiVersion: v1, kind: ConfigMap, metadata: {name: 'of-{{pod.name}}'}, data: {a: found}}"}
+      outputs: {parameters: [{name: name, value: "of-{{pod.name}}"}]}
+    - name: get
+      inputs: {parameters: [{name: name}]}
+      resource: {action: get, flags: [configmap, "{{inputs.parameters.name}}"]}
+      outputs: {parameters: [{name: out, valueFrom: {jsonPath: "{.data.a}"}}]}

@@ -12,6 +12,23 @@ from support import ROOT, run, until
 from workers import BUSYBOX, ENDED, HOST, create, free_ports
 
 EXPECTED = re.compile(r"^  name: (\S+)\n  annotations:\n    expect: '(.*)'$", re.MULTILINE)
+# Serves the current folder. Below /private, it serves the same after a login.
+SERVER = """
+import base64, http.server, sys
+class Files(http.server.SimpleHTTPRequestHandler):
+    def do_GET(self):
+        if self.path.startswith("/private/") and self.headers["Authorization"] != "Basic " + base64.b64encode(b"ada:a $b").decode():
+            self.send_response(401)
+            self.send_header("WWW-Authenticate", "Basic")
+            return self.end_headers()
+        self.path = self.path.removeprefix("/private")
+        super().do_GET()
+http.server.ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Files).serve_forever()
+"""
+REPOSITORY = """git init -q --initial-branch=main work; cd work
+commit() { echo $1 >version; git add version; git -c user.name=a -c user.email=a@example.org commit -qm $1; }
+commit first; git branch release; commit second
+git clone -q --bare . ../shop.git; git -C ../shop.git update-server-info"""
 
 
 def prepare(pods, s3, folder):
@@ -19,6 +36,8 @@ def prepare(pods, s3, folder):
     create(pods.namespace, "Secret", "units", stringData={"unit": "boxes"})
     create(pods.namespace, "Secret", "s3", stringData=s3)
     create(pods.namespace, "Secret", "artifact-repository", stringData={**s3, "S3_BUCKET": "files"})
+    create(pods.namespace, "Secret", "git", stringData={"user": "ada\n", "password": "a $b"})
+    run("sh", "-ec", REPOSITORY, cwd=folder)
     create(pods.namespace, "ServiceAccount", "robot")
     pods.kubectl("create", "role", "robot", "--verb=create,get,patch,delete", "--resource=jobs,configmaps")
     pods.kubectl("create", "rolebinding", "robot", "--role=robot", f"--serviceaccount={pods.namespace}:robot")
@@ -34,7 +53,7 @@ def test_imported_definitions_have_the_results_of_argo(cluster, pods, s3, image,
     served, (port,) = tmp_path / "served", free_ports(1)
     served.mkdir()
     (served / "page.txt").write_text("served")
-    cluster.spawn("python3", "-m", "http.server", port, f"--bind={HOST}", "--directory", served)
+    cluster.spawn("env", "--chdir", served, "python3", "-c", SERVER, HOST, port)
     cluster.environment["QUORUS_HTTP_ALLOW_PRIVATE"] = f"{HOST}/32"
     cluster.serve()
     prepare(pods, s3, served)

@@ -76,6 +76,8 @@ def test_kubectl_apply_keeps_values_and_waits_for_its_objects(namespace, cluster
     fails("generated", "use quorus/kubectl with `action: create`", manifest=failing("generateName"))
     applied("large", manifest=LARGE)
     assert get("configmap/large")["data"] == LARGE["data"]
+    applied("small-again", manifest={**LARGE, "data": {"other": "b"}})
+    assert get("configmap/large")["data"] == {"other": "b"}
 
 
 def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
@@ -102,6 +104,7 @@ def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
 
     ends = {"action": "create", "until": "status.succeeded > 0", "fail_if": "status.failed > 0"}
     assert failure("misspelt", manifest=failing("name"), **ends | {"until": "state.done"})["type"] == "InvalidInput"
+    assert failure("bad-path", manifest=failing("name"), values={"a": "{.status["}, **ends)["type"] == "InvalidInput"
     assert not jobs()
     assert failure("failed", manifest=failing("generateName"), **ends)["type"] == "ObjectFailed"
     assert len(jobs()) == 1
@@ -112,7 +115,11 @@ def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"key": "hidden"}}
     assert "aGlkZGVu" not in json.dumps(done("secret", action="apply", manifest=secret))
     assert done("large", action="apply", manifest=LARGE)["object"]["data"] == LARGE["data"]
-    patch = [{"op": "replace", "path": "/data/text", "value": ODD}]
+    assert done("small-again", action="apply", manifest={**LARGE, "data": {"other": "3"}})["object"]["data"] == {"other": "3"}
+    assert failure("no-number", action="get", arguments=["configmap", "large"], fail_if="data.other > 0")["type"] == "InvalidInput"
+    both = {"apiVersion": "v1", "kind": "List", "items": [failing("generateName", "sleep 600"), failing("generateName")]}
+    assert failure("second-fails", manifest=both, **ends)["type"] == "ObjectFailed"
+    patch = [{"op": "move", "from": "/data/other", "path": "/data/text"}, {"op": "replace", "path": "/data/text", "value": ODD}]
     assert done("patch", action="patch", patch_type="json", arguments=["configmap", "large"], manifest=patch)["object"]["data"] == {"text": ODD}
     assert failure("late", action="get", arguments=["secret", "login"], until="has(status.ready)", within="3s")["type"] == "QuorusStepTimeout"
     start("deleted", action="get", arguments=["configmap", "large"], until="data.text == 'never'")
@@ -120,3 +127,17 @@ def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
     for name in ["delete", "delete-again"]:
         done(name, action="delete", arguments=["configmap", "large"])
     assert cluster.failure("deleted")["type"] == "ObjectMissing"
+
+
+def test_the_templates_for_kubectl_work_with_encrypted_outputs(namespace, cluster, tmp_path):
+    cluster.serve()
+    cluster.quorus("keys", "new", tmp_path / "keys")
+    cluster.worker("exec", "--keys", tmp_path / "keys", "--encrypt=stdout,stderr,json,results.object,results.values")
+    notes = {"namespace": namespace, "manifest": {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}, "data": {"a": "b"}}}
+    steps = [
+        {"id": "apply", "use": "quorus/kubectl-apply", "with": notes},
+        {"id": "get", "needs": ["apply"], "use": "quorus/kubectl", "with": {**notes, "action": "get"}},
+        {"id": "wait", "needs": ["apply"], "use": "quorus/kubectl", "with": {**notes, "action": "get", "until": "data.a == 'b'"}},
+    ]
+    cluster.start_steps("encrypted", steps, ["${steps.get.output.object}", "${steps.wait.output.object}"])
+    assert [type(value) for value in cluster.end("encrypted", "succeeded")["output"]] == [str, str]

@@ -26,6 +26,8 @@ def test_files_and_results_have_the_paths_that_an_image_expects(cluster, runtime
     steps = [step("make", make), step("change", change, "make"), step("only", read, "change")]
     cluster.start_steps("paths", steps, ["${steps.only.output.stdout}", "${steps.make.output.results.count}", "${size(steps.make.output.files)}"])
 
+    cluster.start("text", {"args": ["cat", "/etc/app/a"], "files": {"in": {"a": {"text": "é\n"}}, "paths": {"a": "/etc/app/a"}}})
+    assert cluster.end("text", "succeeded")["output"]["stdout"] == "é\n"
     output = {"out": ["a"], "paths": {"a": "/out/a"}}
     cluster.start("missing", {"args": ["true"], "files": output})
     cluster.start("link", {"args": ["ln", "-s", "/proc/self/environ", "/out/a"], "files": output})

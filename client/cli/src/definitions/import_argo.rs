@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Replace files in that folder that differ
     #[arg(long, requires = "to")]
     overwrite: bool,
-    /// The image of Quorus in your registry. The steps for `resource` and for artifacts in S3 run in it
+    /// The image of Quorus in your registry. The steps for `resource` and for artifacts in S3 or Git run in it
     #[arg(long, value_name = "IMAGE", default_value = IMAGE)]
     quorus_image: String,
 }

@@ -108,6 +108,9 @@ impl Attempt {
         job.about.insert(CLUSTER_LABEL, context.cluster_id().to_owned());
         let profiles = shared.extras.profiles.choose(&job.profiles, &task.namespace, matches!(shared.runtime, Runtime::Pods(_)))?;
         shared.runtime.lower_defaults(&mut job, &profiles)?;
+        if !job.expand.is_empty() && matches!(shared.runtime, Runtime::Engine(_)) {
+            return Err(TaskError::invalid_input("only a pod can `expand` variables; read them in a `command` that is a text"));
+        }
         if job.volume.is_some() && shared.extras.volumes.is_none() {
             return Err(refused(
                 "VolumeNotAllowed",

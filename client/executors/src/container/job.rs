@@ -53,6 +53,7 @@ pub(super) struct Input {
     image: String,
     command: Option<CommandLine>,
     args: Option<Vec<Value>>,
+    expand: Option<Vec<String>>,
     #[serde(default)]
     env: BTreeMap<String, Value>,
     workdir: Option<String>,
@@ -82,6 +83,8 @@ pub(super) struct Job {
     /// Replaces the entry point of the image, unless it is empty.
     pub(super) command: Vec<String>,
     pub(super) args: Vec<String>,
+    /// The variables that Kubernetes puts in place of `$(NAME)` in these words.
+    pub(super) expand: Vec<String>,
     pub(super) env: BTreeMap<String, String>,
     pub(super) workdir: Option<String>,
     /// The limit, in thousandths of a core.
@@ -171,6 +174,7 @@ impl Job {
             image: input.image,
             command,
             args,
+            expand: input.expand.unwrap_or_default(),
             env,
             workdir: input.workdir,
             cpu,

@@ -83,10 +83,13 @@ impl Place {
             return if unpack { unpack_in_place(path) } else { Ok(()) };
         }
         let listed = storage.store.list(Some(&location)).try_collect::<Vec<_>>().await;
-        let listed = listed.map_err(|error| FileError::of_storage("list", &url, &error))?;
+        let mut listed = listed.map_err(|error| FileError::of_storage("list", &url, &error))?;
         if listed.is_empty() {
             return Err(FileError::new(FileErrorKind::FileMissing, format!("there is no object and no folder {url}")));
         }
+        fs::create_dir(path).map_err(|error| FileError::local("make", path, &error))?;
+        // This is the mark of the folder itself.
+        listed.retain(|object| object.location != location);
         let fetch = async |object: ObjectMeta| {
             let mut file = path.to_owned();
             file.extend(object.location.prefix_match(&location).into_iter().flatten().map(|part| part.as_ref().to_owned()));

@@ -19,7 +19,7 @@ const KEY_PARTS: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Files {
-    /// What the step needs, by name. A value is a [`StoredFile`]. A list or a mapping of values becomes a folder, and
+    /// What the step needs, by name. A value is a [`StoredFile`], or `{text: TEXT}`. A list or a mapping of values becomes a folder, and
     /// null is no file. With the name `parts/*`, the files of a list get numbers of equal length.
     #[serde(default, rename = "in", deserialize_with = "or_empty")]
     pub inputs: BTreeMap<String, Value>,
@@ -65,8 +65,16 @@ impl StoredFile {
     }
 }
 
-/// An entry below `in/`: its path, and its content. `None` is a folder for the entries that follow.
-pub(super) type Input = (String, Option<StoredFile>);
+/// An entry below `in/`: its path, and its content.
+pub(super) type Input = (String, Content);
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Content {
+    /// It has the entries that follow.
+    Folder,
+    Stored(StoredFile),
+    Text(String),
+}
 
 impl Files {
     /// True if the step neither needs nor makes files.
@@ -150,6 +158,10 @@ fn collect(path: String, each: Option<&str>, value: &Value, namespace: &str, fou
             let digits = each.map_or(0, |_| items.len().saturating_sub(1).to_string().len());
             items.iter().enumerate().map(|(index, item)| (format!("{index:0digits$}"), item)).collect()
         }
+        Value::Object(members) if members.len() == 1 && value["text"].is_string() && each.is_none() => {
+            found.push((path, Content::Text(value["text"].as_str().unwrap_or_default().to_owned())));
+            return Ok(());
+        }
         Value::Object(members) if !members.get("url").is_some_and(Value::is_string) => {
             members.iter().map(|(name, member)| (name.clone(), member)).collect()
         }
@@ -158,11 +170,11 @@ fn collect(path: String, each: Option<&str>, value: &Value, namespace: &str, fou
         }
         _ => {
             let file = file_of(value, namespace).map_err(|error| error.about(IN, &path))?;
-            found.push((path, Some(file)));
+            found.push((path, Content::Stored(file)));
             return Ok(());
         }
     };
-    found.push((path.clone(), None));
+    found.push((path.clone(), Content::Folder));
     for (name, member) in members {
         let name = each.unwrap_or("*").replace('*', &name);
         check_name(IN, &name)?;

@@ -7,6 +7,7 @@ use object_store::{ObjectStore, path::Path as Location};
 use super::{
     FileError, FileErrorKind, Files, IN, Made, OUT, Origin, StoredFile,
     archive::{self, Source},
+    declared::Content,
     transfer::blocking,
 };
 
@@ -66,8 +67,9 @@ impl Storage {
         for (name, file) in inputs {
             let path = folder.join(IN).join(&name);
             match file {
-                Some(file) => self.fetch(&file, &path).await.map_err(|error| error.about(IN, &name))?,
-                None => make(&path)?,
+                Content::Stored(file) => self.fetch(&file, &path).await.map_err(|error| error.about(IN, &name))?,
+                Content::Text(text) => fs::write(&path, text).map_err(|error| FileError::local("write", &path, &error))?,
+                Content::Folder => make(&path)?,
             }
         }
         Ok(())

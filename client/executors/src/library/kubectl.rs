@@ -1,8 +1,15 @@
 //! The command of `quorus/kubectl`. Its first step acts on objects of Kubernetes, and its second one waits for their state.
 
-use std::{collections::BTreeMap, io, path::Path, process::Stdio, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    process::{Output, Stdio},
+    sync::Arc,
+    time::Duration,
+};
 
-use quorus_engine::Formula;
+use quorus_engine::{EvaluationError, Formula};
 use quorus_rules::Backoff;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -18,6 +25,11 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 const OBJECT_BYTES_MAX: usize = 512 * 1024;
 /// The annotation in which `kubectl apply` repeats an object. It may have 256 KiB.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// What kubectl says if that annotation is too large or missing. Without it, only the server knows which fields to remove.
+const NEEDS_SERVER: [&str; 2] = ["metadata.annotations: Too long", "is missing the kubectl.kubernetes.io/last-applied"];
+const GENERATED: &str = "cannot use generate name with apply";
+/// What the evaluator says of a member or an element that does not exist.
+const ABSENT: [&str; 4] = ["no such key", "has no such", "is null", "out of bounds"];
 
 #[derive(Deserialize)]
 pub(super) struct Parameters {
@@ -51,14 +63,16 @@ struct Reference {
     api_version: String,
     namespace: String,
     name: String,
+    uid: String,
 }
 
 impl Reference {
     fn of(object: &Value) -> Self {
         let metadata = &object["metadata"];
-        let [kind, api_version, namespace, name] = [&object["kind"], &object["apiVersion"], &metadata["namespace"], &metadata["name"]]
-            .map(|text| text.as_str().unwrap_or_default().to_owned());
-        Self { kind, api_version, namespace, name }
+        let [kind, api_version, namespace, name, uid] =
+            [&object["kind"], &object["apiVersion"], &metadata["namespace"], &metadata["name"], &metadata["uid"]]
+                .map(|text| text.as_str().unwrap_or_default().to_owned());
+        Self { kind, api_version, namespace, name, uid }
     }
 
     fn get(&self, format: &str) -> Vec<String> {
@@ -69,20 +83,15 @@ impl Reference {
 }
 
 pub(super) async fn run(Parameters { context, until, fail_if, values, work }: Parameters) -> Result<(), Failure> {
-    // A mistake in a condition must show before anything is changed.
+    // A mistake in a condition or a path must show before anything is changed.
     let conditions = Conditions::new(&until, &fail_if)?;
-    let mut objects = Vec::new();
-    match &work {
-        Work::Act(action) => objects = act(&context, action).await?,
-        Work::Wait { objects: references } if references.is_empty() => {
-            return Err(Failure(Cause::Missing, "the action has returned no object, so there is none to wait for".to_owned()));
+    let objects = match &work {
+        Work::Act(action) => {
+            check_paths(&values).await?;
+            act(&context, action).await?
         }
-        Work::Wait { objects: references } => {
-            for reference in references {
-                objects.push(wait(&context, reference, &conditions).await?);
-            }
-        }
-    }
+        Work::Wait { objects } => wait(&context, objects, &conditions).await?,
+    };
     let (references, mut found) = (objects.iter().map(Reference::of).collect::<Vec<_>>(), BTreeMap::new());
     write_result("objects", &json!(references).to_string())?;
     write_object(objects.first())?;
@@ -92,6 +101,19 @@ pub(super) async fn run(Parameters { context, until, fail_if, values, work }: Pa
         found.insert(name, kubectl(&context, &first.get(&format!("jsonpath={path}"))).await?);
     }
     write_result("values", &json!(found).to_string())
+}
+
+/// Lets kubectl parse each JSONPath. This command asks no server.
+async fn check_paths(values: &BTreeMap<String, String>) -> Result<(), Failure> {
+    for (name, path) in values {
+        match kubectl("", &["config".to_owned(), "view".to_owned(), format!("--output=jsonpath={path}")]).await {
+            Err(Failure(_, why)) if why.contains("error parsing jsonpath") => {
+                return Err(Failure(Cause::Invalid, format!("`values.{name}`: {why}")));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 async fn act(context: &str, given: &Action) -> Result<Vec<Value>, Failure> {
@@ -112,17 +134,14 @@ async fn act(context: &str, given: &Action) -> Result<Vec<Value>, Failure> {
             .is_ok_and(|text| serde_saphyr::from_str::<Value>(&text).is_ok_and(|object| object["kind"].is_string()))
     };
     let mut words = given.words(file.as_deref(), file.as_deref().is_some_and(|file| given.action == "patch" && has_kind(file)));
-    let printed = match kubectl(context, &words).await {
-        Err(Failure(_, why)) if given.action == "apply" && why.contains("metadata.annotations: Too long") => {
-            log("an object is too large for the annotation of `kubectl apply`, so the server applies the manifest");
-            words.extend(["--server-side", "--force-conflicts"].map(str::to_owned));
-            kubectl(context, &words).await?
-        }
-        Err(Failure(cause, why)) if why.contains("cannot use generate name with apply") => {
-            return Err(Failure(cause, format!("{why}; write `action: create`")));
-        }
-        printed => printed?,
-    };
+    let mut ended = execute(context, &words).await?;
+    if given.action == "apply" && NEEDS_SERVER.iter().any(|sign| String::from_utf8_lossy(&ended.stderr).contains(sign)) {
+        log("an object is too large for the annotation of `kubectl apply`, or has none, so the server applies the manifest");
+        words.extend(["--server-side", "--force-conflicts"].map(str::to_owned));
+        ended = execute(context, &words).await?;
+    }
+    let with_remedy = |Failure(cause, why)| Failure(cause, why.replace(GENERATED, &format!("{GENERATED}; write `action: create`")));
+    let printed = printed(&ended).map_err(with_remedy)?;
     if given.action == "delete" {
         printed.lines().for_each(|name| log(&format!("{name} is deleted")));
         return Ok(Vec::new());
@@ -159,29 +178,44 @@ fn objects_in(printed: &str) -> Result<Vec<Value>, Failure> {
     Ok(objects)
 }
 
-async fn wait(context: &str, reference: &Reference, conditions: &Conditions) -> Result<Value, Failure> {
-    let (name, mut pauses, mut told) = (format!("{}/{}", reference.kind, reference.name), Backoff::new(PAUSES.0, PAUSES.1), String::new());
+/// Returns each object as it was when it met the condition.
+async fn wait(context: &str, references: &[Reference], conditions: &Conditions) -> Result<Vec<Value>, Failure> {
+    if references.is_empty() {
+        return Err(Failure(Cause::Missing, "the action has returned no object, so there is none to wait for".to_owned()));
+    }
+    let (mut states, mut pauses) = (vec![Err(String::new()); references.len()], Backoff::new(PAUSES.0, PAUSES.1));
     loop {
-        let why = match kubectl(context, &reference.get("json")).await {
-            Ok(printed) => {
-                let object = objects_in(&printed)?.pop().unwrap_or_default();
-                match conditions.judge(&object) {
-                    Verdict::Ready => return Ok(object),
-                    Verdict::Waiting(why) => why,
-                    Verdict::Failed => {
-                        write_object(Some(&object))?;
-                        return Err(Failure(Cause::Failed, format!("{name} meets `fail_if`{}", last_message(&object))));
-                    }
-                }
+        for (reference, state) in references.iter().zip(&mut states).filter(|(_, state)| state.is_err()) {
+            let name = format!("{}/{}", reference.kind, reference.name);
+            let now = look(context, reference, conditions).await.map_err(|Failure(cause, why)| Failure(cause, format!("{name} {why}")))?;
+            if let (Err(why), true) = (&now, now != *state) {
+                log(&format!("waits for {name}: {why}"));
             }
-            Err(Failure(Cause::Missing, _)) => return Err(Failure(Cause::Missing, format!("{name} was deleted during the wait"))),
-            Err(Failure(Cause::Other, why)) if !why.contains("(Forbidden)") => why,
-            Err(failure) => return Err(failure),
-        };
-        if std::mem::replace(&mut told, why.clone()) != why {
-            log(&format!("waits for {name}: {why}"));
+            *state = now;
+        }
+        if states.iter().all(Result::is_ok) {
+            return Ok(states.into_iter().flatten().collect());
         }
         tokio::time::sleep(pauses.failed()).await;
+    }
+}
+
+/// The object if it is ready, or else why the wait goes on. The message of a failure continues the name of the object.
+async fn look(context: &str, reference: &Reference, conditions: &Conditions) -> Result<Result<Value, String>, Failure> {
+    let deleted = || Failure(Cause::Missing, "was deleted during the wait".to_owned());
+    let object = match kubectl(context, &reference.get("json")).await {
+        Ok(printed) => objects_in(&printed)?.pop().filter(|object| Reference::of(object).uid == reference.uid).ok_or_else(deleted)?,
+        Err(Failure(Cause::Missing, _)) => return Err(deleted()),
+        Err(Failure(Cause::Other, why)) if !why.contains("(Forbidden)") => return Ok(Err(why)),
+        Err(Failure(cause, why)) => return Err(Failure(cause, format!("can't be read: {why}"))),
+    };
+    match conditions.judge(&object)? {
+        Verdict::Ready => Ok(Ok(object)),
+        Verdict::Waiting(why) => Ok(Err(why)),
+        Verdict::Failed => {
+            write_object(Some(&object))?;
+            Err(Failure(Cause::Failed, format!("meets `fail_if`{}", last_message(&object))))
+        }
     }
 }
 
@@ -215,17 +249,21 @@ impl Conditions {
         Ok(Self { until: compile("until", until)?, fail_if: compile("fail_if", fail_if)? })
     }
 
-    /// A condition without a value does not hold. Most members of `status` appear only with time.
-    fn judge(&self, object: &Value) -> Verdict {
-        let documents = NAMES.map(|name| Arc::new(if name == "object" { object } else { &object[name] }.clone()));
-        if self.fail_if.as_ref().is_some_and(|condition| condition.holds(&documents).unwrap_or(false)) {
-            return Verdict::Failed;
+    /// A condition that reads a missing member does not hold, because most members of `status` appear only with time.
+    fn judge(&self, object: &Value) -> Result<Verdict, Failure> {
+        let member = |name: &str| if name == "object" { object.clone() } else { object.get(name).cloned().unwrap_or_else(|| json!({})) };
+        let documents = NAMES.map(|name| Arc::new(member(name)));
+        let test = |name: &str, condition: &Formula| match condition.holds(&documents) {
+            Ok(holds) => Ok((!holds).then(|| format!("`{name}` is false"))),
+            Err(EvaluationError::Expression { reason, .. }) if ABSENT.iter().any(|sign| reason.contains(sign)) => {
+                Ok(Some(format!("`{name}` has no value yet: {reason}")))
+            }
+            Err(error) => Err(Failure(Cause::Invalid, format!("does not fit `{name}`: {error}"))),
+        };
+        if self.fail_if.as_ref().map(|condition| test("fail_if", condition)).transpose()? == Some(None) {
+            return Ok(Verdict::Failed);
         }
-        match self.until.as_ref().map_or(Ok(true), |condition| condition.holds(&documents)) {
-            Ok(true) => Verdict::Ready,
-            Ok(false) => Verdict::Waiting("`until` is false".to_owned()),
-            Err(error) => Verdict::Waiting(format!("`until` has no value yet: {error}")),
-        }
+        Ok(self.until.as_ref().map(|condition| test("until", condition)).transpose()?.flatten().map_or(Verdict::Ready, Verdict::Waiting))
     }
 }
 
@@ -247,14 +285,21 @@ fn for_history(mut object: Value) -> Value {
     object
 }
 
-/// Returns the standard output. The messages of a failure become one line.
 async fn kubectl(context: &str, words: &[String]) -> Result<String, Failure> {
+    printed(&execute(context, words).await?)
+}
+
+async fn execute(context: &str, words: &[String]) -> Result<Output, Failure> {
     let mut command = Command::new("kubectl");
     command.arg(format!("--context={context}")).args(words).stdin(Stdio::null()).kill_on_drop(true);
-    let output = command.output().await.map_err(|error| match error.kind() {
+    command.output().await.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure(Cause::Invalid, "`kubectl` was not found; install it, or give an `image`".to_owned()),
         _ => Failure(Cause::Other, format!("`kubectl` can't be started: {error}")),
-    })?;
+    })
+}
+
+/// The standard output. The messages of a failure become one line.
+fn printed(output: &Output) -> Result<String, Failure> {
     let messages = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         messages.lines().for_each(log);
@@ -271,9 +316,14 @@ mod tests {
     #[test]
     fn a_failure_counts_before_a_success_and_a_missing_member_decides_nothing() {
         let conditions = Conditions::new("status.succeeded > 0", "status.failed > 0").unwrap();
-        let judge = |status: Value| conditions.judge(&json!({"status": status}));
+        let judge = |status: Value| conditions.judge(&json!({"status": status})).unwrap();
         assert_eq!([judge(json!({"succeeded": 1})), judge(json!({"succeeded": 1, "failed": 1}))], [Verdict::Ready, Verdict::Failed]);
         assert!([json!(null), json!({"active": 1})].map(judge).iter().all(|verdict| matches!(verdict, Verdict::Waiting(_))));
+        let indexed = Conditions::new("status.all[0].a == 1 || status.all.exists(one, one.a == 1)", "").unwrap();
+        for object in [json!({}), json!({"status": {"all": []}}), json!({"status": {"all": [{}]}})] {
+            assert!(matches!(indexed.judge(&object), Ok(Verdict::Waiting(_))), "{object}");
+        }
+        assert!(matches!(conditions.judge(&json!({"status": {"failed": "3"}})), Err(Failure(Cause::Invalid, _))), "a text is no number");
         assert!(matches!(Conditions::new("state.phase == 'Done'", ""), Err(Failure(Cause::Invalid, _))));
     }
 

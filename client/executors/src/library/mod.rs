@@ -54,7 +54,11 @@ impl From<FileError> for Failure {
             FileErrorKind::FileMissing => Cause::Missing,
             _ => Cause::Other,
         };
-        Self(cause, error.message)
+        // An answer of S3 is XML with several lines, and the message of a step is its last one.
+        let code = error.message.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map_or("", |(code, _)| code);
+        let remedy = if error.message.contains("403 Forbidden") { "; check the keys, and their rights for this bucket" } else { "" };
+        let begin = error.message.split("<?xml").next().unwrap_or_default();
+        Self(cause, format!("{}{code}{remedy}", begin.replace('\n', " ")))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
 use super::{
     Refusal,
@@ -11,14 +11,13 @@ use super::{
     loops::is_loop,
     recursion::DEPTH_MAX,
     remote,
-    scope::{CALL, File, MOUNT, Scope, global_parameter},
-    template::{Body, Converter, OF_ARTIFACT, fixed, grouped, is_pod, is_single, member_of},
+    scope::{CALL, File, MOUNT, POD_NAME, POD_NAME_MEMBER, Scope, global_parameter},
+    template::{Body, Converter, OF_ARTIFACT, fixed, grouped, has_pod, is_single, member_of},
     text::{Text, embedded},
 };
 
 /// The fields of an artifact in `arguments`.
-pub(super) const OF_ARGUMENT: &str = "name from fromExpression raw http s3 optional subPath archive";
-const POD_NAME: &str = "pod.name";
+pub(super) const OF_ARGUMENT: &str = "name from fromExpression raw http s3 git optional subPath archive";
 
 impl<'d> Converter<'_, 'd> {
     /// The inputs of a template, from the arguments of `caller` and from its own defaults. With `keeps_defaults`, fixed ones are left
@@ -69,7 +68,10 @@ impl<'d> Converter<'_, 'd> {
             });
             inputs.values.insert(variable, parameter.pass(value));
         }
-        left.iter().map(String::as_str).chain([POD_NAME]).for_each(|variable| drop(inputs.values.remove(variable)));
+        left.iter()
+            .map(String::as_str)
+            .chain((!reads_pod_name(template)).then_some(POD_NAME))
+            .for_each(|variable| drop(inputs.values.remove(variable)));
         for artifact in template.list("inputs.artifacts") {
             match artifacts.get(&artifact.name()) {
                 Some(given) => drop(inputs.files.insert(artifact.name(), given.pass(file(given, scope)))),
@@ -80,12 +82,13 @@ impl<'d> Converter<'_, 'd> {
         inputs
     }
 
-    /// What `{{pod.name}}` stands for in the inputs of a container. They are computed before there is a pod.
-    fn pod_name(&mut self, template: &At<'_>, caller: &At<'_>, scope: &Scope<'_>) -> Option<Text> {
-        let reads = |at: &Option<At<'_>>| at.as_ref().is_some_and(|at| at.value.to_string().contains(POD_NAME));
-        let in_command = reads(&template.get("container")) || reads(&template.get("script"));
-        let at = [caller.get("arguments"), template.get("inputs")].into_iter().find(reads)?.filter(|_| is_pod(template) && !in_command)?;
-        self.note(&at, "`{{pod.name}}` becomes a name that only this step has, in all its attempts; its pod has another one");
+    /// What `{{pod.name}}` stands for in a template, if it is read before there is a pod or after it.
+    pub(super) fn pod_name(&mut self, template: &At<'_>, caller: &At<'_>, scope: &Scope<'_>) -> Option<Text> {
+        let in_arguments = has_pod_name(&caller.value["arguments"]) && !has_pod_name(template.value) && has_pod(template);
+        if !in_arguments && !reads_pod_name(template) {
+            return None;
+        }
+        self.note(template, "`{{pod.name}}` becomes a name that only this step has, in all its attempts; its pod has another one");
         Some(Text::computed(scope.unique(&scope.unit.new_id(&format!("pod-{}", caller.name())))))
     }
 
@@ -111,7 +114,8 @@ impl<'d> Converter<'_, 'd> {
         let mut inputs = inputs.clone();
         let downloads = self.downloads(template, &mut inputs);
         for (variable, value) in &inputs.values {
-            with.insert(member_of(variable.trim_start_matches("inputs.")), value.written());
+            let member = if variable == POD_NAME { POD_NAME_MEMBER.to_owned() } else { member_of(variable.trim_start_matches("inputs.")) };
+            with.insert(member, value.written());
         }
         for (name, file) in &inputs.files {
             let is_own = template.list("inputs.artifacts").iter().any(|artifact| artifact.name() == *name && has_content(artifact));
@@ -153,10 +157,20 @@ impl<'d> Converter<'_, 'd> {
     }
 }
 
+fn has_pod_name(part: &Value) -> bool {
+    part.to_string().split("{{").skip(1).any(|tag| tag.split("}}").next().is_some_and(|name| name.contains(POD_NAME)))
+}
+
+/// True if a template with a pod has `{{pod.name}}` outside of its container.
+pub(super) fn reads_pod_name(template: &At<'_>) -> bool {
+    let mut fields = template.value.as_object().into_iter().flatten();
+    has_pod(template) && fields.any(|(key, part)| key != "container" && key != "script" && has_pod_name(part))
+}
+
 /// True for an artifact that has its text or its address.
 pub(super) fn has_content(artifact: &At<'_>) -> bool {
     let has = |keys: &[&str]| keys.iter().any(|key| artifact.get(key).is_some());
-    has(&["raw", "http", "s3"]) && !has(&["from", "fromExpression"])
+    has(&["raw", "http", "s3", "git"]) && !has(&["from", "fromExpression"])
 }
 
 /// The file of such an artifact.

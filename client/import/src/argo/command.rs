@@ -3,6 +3,8 @@
 //! Argo pastes values into a command, so they can be code. A script for `sh` becomes a text, whose values stay text, unless it seems to
 //! rely on that. Each other command keeps Argo's way. A note says which it is.
 
+use std::collections::BTreeSet;
+
 use quorus_language::TEXT_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
@@ -92,8 +94,16 @@ impl Converter<'_, '_> {
         around: &Around,
         with: &mut Map<String, Value>,
     ) -> Result<(), Refusal> {
-        let list = |key| container.list(key).iter().map(|part| expanded(part, container, scope)).collect::<Result<Vec<_>, _>>();
+        let mut left = BTreeSet::new();
+        let mut list =
+            |key| container.list(key).iter().map(|part| expanded(part, container, scope, &mut left)).collect::<Result<Vec<_>, _>>();
         let (mut command, arguments) = (list("command")?, list("args")?);
+        if let Some(name) = left.first() {
+            if container.get("source").is_some() || !around.exports.is_empty() || command.iter().chain(&arguments).any(Text::needs_shell) {
+                return Err(container.refusal(format!("`$({name})` has a value only in the pod"), "let a shell read it, as `$NAME`"));
+            }
+            with.insert("expand".to_owned(), json!(left));
+        }
         let written = |list: &[Text]| list.iter().map(Text::written).collect::<Value>();
         if command.is_empty() {
             if !around.is_empty() || container.get("source").is_some() || arguments.iter().any(Text::needs_shell) {
@@ -141,6 +151,7 @@ impl Converter<'_, '_> {
             || has_pasted_code(&command);
         if let [_, option, script] = command.as_slice()
             && program == "sh"
+            && left.is_empty()
             && option.fixed().as_deref() == Some("-c")
             && !script.needs_shell()
             && !self.relies_on_pasting(script, container)
@@ -256,7 +267,8 @@ fn inline_option(program: &str) -> Option<&'static str> {
 }
 
 /// A part of a command or the value of a variable, after Kubernetes has replaced each `$(NAME)` of the container's `env` and each `$$`.
-pub(super) fn expanded(at: &At<'_>, container: &At<'_>, scope: &Scope<'_>) -> Result<Text, Refusal> {
+/// The variables that have a value only in the pod stay, and are added to `left`.
+pub(super) fn expanded(at: &At<'_>, container: &At<'_>, scope: &Scope<'_>, left: &mut BTreeSet<String>) -> Result<Text, Refusal> {
     let source = at.text();
     if !source.contains("$(") {
         return scope.text_of(&source.replace("$$", "$"), at);
@@ -268,20 +280,24 @@ pub(super) fn expanded(at: &At<'_>, container: &At<'_>, scope: &Scope<'_>) -> Re
             let reference = format!("$({})", variable.name());
             if part.contains(&reference) && !at.path.starts_with(&variable.path) {
                 let hint = "read the variable in a script of the shell, as `$NAME`";
-                let value = variable.get("value").ok_or_else(|| at.refusal(format!("`{reference}` has a value only in the pod"), hint))?;
+                if variable.get("valueFrom").is_some() {
+                    left.insert(variable.name());
+                    continue;
+                }
+                let Some(value) = variable.get("value") else {
+                    part = part.replace(&reference, "");
+                    continue;
+                };
                 if part.matches(&reference).count() * value.text().len() + part.len() > TEXT_BYTES_MAX {
                     return Err(at.refusal(format!("with its variables, this text has more than {TEXT_BYTES_MAX} bytes"), hint));
                 }
                 part = part.replace(&reference, &value.text());
             }
         }
-        let is_variable =
-            |rest: &str| rest.split_once(')').is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'));
-        if container.get("envFrom").is_some() && part.split("$(").skip(1).any(is_variable) {
-            return Err(
-                at.refusal("this `$(...)` may be a variable of `envFrom`", "read the variable in a script of the shell, as `$NAME`")
-            );
-        }
+        // Kubernetes leaves such a text as it is if `envFrom` has no such variable.
+        let names = part.split("$(").skip(1).filter_map(|rest| rest.split_once(')')).map(|(name, _)| name);
+        let is_variable = |name: &&str| name.starts_with(char::is_uppercase) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        left.extend(names.filter(is_variable).filter(|_| container.get("envFrom").is_some()).map(str::to_owned));
         parts.push(part);
     }
     scope.text_of(&parts.join("$"), at)

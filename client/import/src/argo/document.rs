@@ -278,7 +278,7 @@ fn remedy(field: &str) -> &'static str {
         "daemon" => "run the service as a sidecar in the profile of the steps that need it, or as a Deployment",
         "memoize" => "Quorus has no cache of steps; let the command look for its earlier result",
         "http" => "send the file in the command, or in an `http` step",
-        "git" => "fetch the files in a step before, with the template `quorus/git-checkout`",
+        "git" | "sshPrivateKeySecret" => "fetch the files in a step before, with the template `quorus/git-checkout`",
         "zip" => "use `tar` or `none`, or let the command pack and unpack the file",
         "gcs" | "oss" | "azure" | "hdfs" | "artifactory" => {
             "only files between steps and in S3 are converted; let the command read or write the storage, or use an `http` step with `auth`"

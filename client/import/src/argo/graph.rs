@@ -1,6 +1,6 @@
 //! Converts the templates that consist of `steps`, and what they share with a `dag`.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc};
 
 use serde_json::{Map, Value, json};
 
@@ -44,16 +44,14 @@ impl<'d> Converter<'_, 'd> {
             Some(dag) => self.dag(&dag, &mut scope, pace)?,
             None => self.sequence(template, &mut scope, pace)?,
         };
-        let is_chain = steps.windows(2).all(|pair| pair[1]["needs"].as_array().is_some_and(|needs| needs.contains(&pair[0]["id"])));
+        let chains = chains(&steps);
         let has_loop = steps.iter().any(|step| step.get("for_each").or_else(|| step.get("repeat")).is_some());
         let goes_on = steps.iter().any(|step| step.get("continue_on_error").is_some()) || template.value["dag"]["failFast"] == false;
         if let Some(at) = template.get("failFast").filter(|_| pace.stops_at_failure && (goes_on || (has_loop && width > Some(1)))) {
             let message = "`failFast` of a template can't be converted with loops of several items at a time, or with steps that may fail";
             at.refuse(message, "remove it, and consider `on_step_failure: cancel`");
         }
-        if let Some(most) =
-            template.get("parallelism").filter(|_| width.is_some() && !is_chain && (has_loop || width < Some(steps.len() as u64)))
-        {
+        if let Some(most) = template.get("parallelism").filter(|_| width.is_some() && chains > 1 && (has_loop || width < Some(chains))) {
             most.refuse("`parallelism` of a template can only limit one loop at a time", "give the steps a `Limit` with `concurrency`");
         }
         steps.iter_mut().for_each(|step| *step = in_reading_order(step.take()));
@@ -136,12 +134,23 @@ impl<'d> Converter<'_, 'd> {
         for artifact in template.list("outputs.artifacts") {
             let file = call::file(&artifact, scope).and_then(|file| match file {
                 File::Stored(file) => Ok(file),
-                _ => Err(artifact.refusal("a file with `raw`, `http`, `s3` or a `subPath` can't be an output", "let a step write it")),
+                _ => Err(artifact.refusal("a file with `raw`, an address or a `subPath` can't be an output", "let a step write it")),
             });
             outputs.insert(format!("artifacts.{}", artifact.name()), artifact.pass(file));
         }
         outputs
     }
+}
+
+/// How many of these steps run at once, at most. Each step continues a chain that ends with a step which it needs, or begins one.
+fn chains(steps: &[Value]) -> u64 {
+    let mut ends = BTreeSet::new();
+    for step in steps {
+        let mut needs = step["needs"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        needs.any(|need| ends.remove(need));
+        ends.extend(step["id"].as_str());
+    }
+    ends.len() as u64
 }
 
 /// The value of an output parameter of steps or a DAG.

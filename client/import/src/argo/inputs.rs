@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::{
     call,
     document::At,
-    scope::{ALL_PARAMETERS, CALL, File, SCHEDULED_TIME, Scope, Unit, global_parameter, status},
+    scope::{ALL_PARAMETERS, CALL, File, POD_NAME, SCHEDULED_TIME, Scope, Unit, global_parameter, status},
     settings::Settings,
     template::{Converter, OF_ARTIFACT, fixed_first, member_of, property, schema},
     text::{Text, quoted},
@@ -74,7 +74,7 @@ impl<'d> Converter<'_, 'd> {
         handler: Option<&At<'d>>,
         fixed: &BTreeSet<String>,
     ) -> Inputs {
-        let (mut unit, mut interface) = (Unit::of_workflow(self.document.is_library()), Interface::default());
+        let (mut unit, mut interface) = (Unit::of_workflow(self.document.kind() != "CronWorkflow"), Interface::default());
         let scheduled = format!("input.?{}.orValue(run.started_at.format('%Y-%m-%dT%H:%M:%SZ'))", global_parameter(SCHEDULED_TIME));
         unit.set(SCHEDULED_TIME, Text::computed(scheduled));
         unit.set(CALL, Text::computed("run.uid"));
@@ -140,6 +140,8 @@ impl<'d> Converter<'_, 'd> {
     /// The inputs that the entry point or the exit handler gets from the workflow.
     pub(super) fn inputs_of_workflow<'u>(&mut self, settings: &Settings<'d>, template: &At<'d>, inputs: &'u Inputs) -> Scope<'u> {
         let mut scope = Scope::new(&inputs.unit);
+        let name = self.pod_name(template, template, &scope);
+        scope.values.extend(name.map(|name| (POD_NAME.to_owned(), name)));
         for parameter in fixed_first(template.list("inputs.parameters")) {
             let (name, member) = (parameter.name(), member(&parameter));
             let is_optional = inputs.optional.contains(&name);

@@ -9,7 +9,7 @@
 //! - `template` converts a template, `retry` its retries and time limits, and `call` the step that calls one. `graph` and `dag` have the
 //!   templates that consist of such steps, `loops` their loops, `hooks` their hooks, and `recursion` those that call themselves.
 //! - `container` converts those that run a pod, `command` their commands, and `pod` what becomes a profile. `http` has requests, and
-//!   `remote` the files that come from an address or from S3.
+//!   `remote` the files that come from an address, from Git or from S3.
 //! - `scope` knows what `{{...}}` stands for, `text` has the result, and `expression` converts `when` and `{{=...}}`.
 //! - `obstacles` collects what can't be converted. `finish` checks the results together, and makes their files.
 
@@ -119,7 +119,7 @@ pub fn import(texts: &[(&str, &str)]) -> Vec<Imported> {
     import_with(texts, IMAGE)
 }
 
-/// Like [`import`]. The steps for `resource` and for artifacts in S3 run in this image of Quorus.
+/// Like [`import`]. The steps for `resource` and for artifacts in S3 or Git run in this image of Quorus.
 pub fn import_with(texts: &[(&str, &str)], image: &str) -> Vec<Imported> {
     let obstacles = Obstacles::default();
     let mut read: Vec<Document> = texts.iter().flat_map(|(name, text)| Document::all(name, text, &obstacles)).collect();

@@ -22,6 +22,9 @@ use super::{
 pub(super) const CALL: &str = "workflow.call";
 /// The beginning of the values that are handed on in the same way, and have the profile for one mount of a workflow's volume.
 pub(super) const MOUNT: &str = "workflow.mount.";
+pub(super) const POD_NAME: &str = "pod.name";
+/// The parameter by which a template gets what stands for that.
+pub(super) const POD_NAME_MEMBER: &str = "pod_name";
 /// The list of `{{workflow.parameters}}`.
 pub(super) const ALL_PARAMETERS: &str = "workflow.all-parameters";
 pub(super) const SCHEDULED_TIME: &str = "workflow.scheduledTime";
@@ -31,7 +34,7 @@ pub(super) const SCHEDULED_TIME: &str = "workflow.scheduledTime";
 pub(super) struct Unit {
     /// The values that only a workflow has, such as `workflow.parameters.x`. `None` in a template, which gets them as parameters.
     of_workflow: Option<BTreeMap<String, Text>>,
-    /// True if a start can give parameters that `arguments` does not have, as to a `WorkflowTemplate`.
+    /// True if a start can give parameters that `arguments` does not have, as `argo submit` can.
     takes_others: bool,
     /// The values of the workflow that were read.
     pub(super) globals: RefCell<BTreeSet<String>>,
@@ -213,7 +216,7 @@ impl<'u> Scope<'u> {
         let hint = match name {
             "workflow.failures" => "in `finally`, read `run.error`, which has the first failure",
             "retries" => "only the command and the `env` of a container can have it, and not in an expression",
-            "pod.name" => "either the inputs of a container can have it, or its command and its `env` outside of expressions",
+            POD_NAME => "only a template with a pod can have it, and the arguments for that template",
             _ if name.starts_with("workflow.parameters.") => "add it to the workflow's `arguments`",
             _ if name.starts_with("workflow.outputs.") => "hand the value on as an output of each template",
             _ => "pass it as a parameter, or read the variables QUORUS_* in the command",

@@ -15,7 +15,7 @@ use super::{
     document::{At, CLUSTER_KIND, Document},
     obstacles::{needs_workflow, unless_copied},
     pod, recursion, remote,
-    scope::{File, MOUNT, Outputs, Scope, Unit, global_parameter},
+    scope::{File, MOUNT, Outputs, POD_NAME, POD_NAME_MEMBER, Scope, Unit, global_parameter},
     settings::Settings,
     text::{Text, embedded, kebab, snake},
 };
@@ -25,7 +25,7 @@ const CLUSTER_NAMESPACE: &str = "cluster";
 /// The most templates of which each calls the next. The steps of the last one are in 16 containers, which Quorus allows.
 const NESTING_MAX: usize = 17;
 /// The fields of an input artifact.
-pub(super) const OF_ARTIFACT: &str = "name path raw http s3 optional mode recurseMode archive";
+pub(super) const OF_ARTIFACT: &str = "name path raw http s3 git optional mode recurseMode archive";
 
 /// Converts the templates for one definition.
 pub(super) struct Converter<'c, 'd> {
@@ -245,6 +245,13 @@ impl<'c, 'd> Converter<'c, 'd> {
         }
         if properties.len() < template.list("inputs.parameters").len() + scope.files.len() {
             template.refuse("two inputs would have the same name", "rename one of them");
+        }
+        if call::reads_pod_name(template) {
+            scope.values.insert(POD_NAME.to_owned(), Text::computed(format!("input.{POD_NAME_MEMBER}")));
+            required.push(POD_NAME_MEMBER.to_owned());
+            if properties.insert(POD_NAME_MEMBER.to_owned(), json!({"description": "a name that only this use has"})).is_some() {
+                template.refuse(format!("two inputs would have the name `{POD_NAME_MEMBER}`"), "rename one of them");
+            }
         }
         let depth = self.definitions.depth.get();
         if depth == NESTING_MAX {

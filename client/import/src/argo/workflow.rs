@@ -42,6 +42,7 @@ pub(super) fn why_left_out(field: &str) -> &'static str {
         "podDisruptionBudget" => "give the pods a label in a profile, and select it in a PodDisruptionBudget of your own",
         "resubmitPendingPods" => "the worker waits for a quota in any case",
         "readinessProbe" => "no step waits for a pod to be ready",
+        "terminationMessagePath" | "terminationMessagePolicy" => "the failure of a step has the end of its log",
         "setOwnerReference" => "the object stays when the run is removed; delete it in `finally`",
         "createBucketIfNotPresent" => "the bucket must exist",
         "affinity" => "a further attempt may run on the same node",
@@ -59,10 +60,13 @@ pub(super) fn convert<'d>(definitions: &Definitions<'d>, document: &'d Document)
         of_copies = library(definitions, document, &mut conversion);
     }
     let Conversion { result, obstacles } = &mut conversion;
+    let is_own_library = document.is_library() && spec.get("workflowTemplateRef").is_none() && !result.definitions.is_empty();
     if document.is_library() && spec.get("entrypoint").or_else(|| spec.get("workflowTemplateRef")).is_none() {
         let fields = spec.value.as_object().into_iter().flatten().filter(|(key, value)| *key != "templates" && **value != json!({}));
         let left_out = "this is left out: without an `entrypoint`, other workflows only use the templates";
         result.notes.extend(fields.filter_map(|(key, _)| spec.get(key)).map(|at| at.note(left_out)));
+    } else if let Some(name) = spec.get("entrypoint").filter(|name| is_own_library && document.template(name).is_err()) {
+        result.notes.push(name.note("no workflow is written: there is no such template, so Argo can't start it either"));
     } else {
         match workflow(definitions, document) {
             Ok(workflow) => result.extend(workflow),

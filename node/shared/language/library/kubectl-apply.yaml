@@ -38,17 +38,18 @@ spec:
           trap 'rm -f "$messages"' EXIT
           objects=$(apply 2>"$messages")
           code=$?
-          # The annotation in which kubectl repeats an object may have 256 KiB.
-          if [ $code != 0 ] && grep -q 'metadata.annotations: Too long' "$messages"; then
+          # The annotation in which kubectl repeats an object may have 256 KiB. Without it, only the server knows which fields to remove.
+          if grep -q 'metadata.annotations: Too long\|is missing the kubectl.kubernetes.io/last-applied' "$messages"; then
             objects=$(apply --server-side --force-conflicts 2>"$messages")
             code=$?
           fi
           sed 's/cannot use generate name with apply/&; use quorus\/kubectl with `action: create`/' "$messages" >&2
-          [ -z "$objects" ] || printf '%s\n' "$objects"
+          printf '%s\n' "$objects" | tee "$QUORUS_RESULTS/objects"
           exit $code
+        results: {objects: {}}
     - id: objects
       needs: [apply]
-      set: "${steps.apply.output.stdout.lines().map(line, line.split(' ', 4)).map(part, {'kind': part[0], 'api_version': part[1], 'namespace': part[2], 'name': part[3]})}"
+      set: "${steps.apply.output.results.objects.lines().map(line, line.split(' ', 4)).map(part, {'kind': part[0], 'api_version': part[1], 'namespace': part[2], 'name': part[3]})}"
     - id: wait
       needs: [objects]
       if: input.wait_for != 'nothing'

@@ -44,24 +44,31 @@ spec:
           values: "${input.values}"
         files: "${input.?file.orValue(null) == null ? null : {'in': {'manifest': input.file}}}"
         results: {objects: {json: true}, object: {json: true}, values: {json: true}}
-    - id: wait
+    # Only one of these runs. A race passes on its output without reading it, so that may be encrypted.
+    - id: end
       needs: [act]
-      if: input.until != '' || input.fail_if != ''
-      task: {type: exec}
-      read_only: true
-      timeout: "${input.within}"
-      attempt_timeout: 30d
-      retry: {max_attempts: 10, non_retryable: [ExitCode, ObjectFailed, ObjectMissing]}
-      errors:
-        - {if: error.details.exit_code == 3, type: ObjectFailed}
-        - {if: error.details.exit_code == 4, type: ObjectMissing}
-      with:
-        command: [quorus, worker, template, kubectl]
-        stdin:
-          objects: "${steps.act.output.results.objects}"
-          context: "${input.context}"
-          until: "${input.until}"
-          fail_if: "${input.fail_if}"
-          values: "${input.values}"
-        results: {objects: {json: true}, object: {json: true}, values: {json: true}}
-  output: "${steps.wait.status == 'skipped' ? steps.act.output.results : steps.wait.output.results}"
+      group:
+        race: true
+        steps:
+          - id: wait
+            if: input.until != '' || input.fail_if != ''
+            task: {type: exec}
+            read_only: true
+            timeout: "${input.within}"
+            attempt_timeout: 30d
+            retry: {max_attempts: 10, non_retryable: [ExitCode, ObjectFailed, ObjectMissing]}
+            errors:
+              - {if: error.details.exit_code == 2, type: InvalidInput, retryable: false}
+              - {if: error.details.exit_code == 3, type: ObjectFailed}
+              - {if: error.details.exit_code == 4, type: ObjectMissing}
+            with:
+              command: [quorus, worker, template, kubectl]
+              stdin:
+                objects: "${steps.act.output.results.objects}"
+                context: "${input.context}"
+                until: "${input.until}"
+                fail_if: "${input.fail_if}"
+                values: "${input.values}"
+              results: {objects: {json: true}, object: {json: true}, values: {json: true}}
+          - {id: done, if: "input.until == '' && input.fail_if == ''", set: {results: "${steps.act.output.results}"}}
+  output: "${steps.end.output.output.results}"

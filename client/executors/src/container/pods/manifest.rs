@@ -133,7 +133,8 @@ impl Common {
 fn step_of(job: &Job, secret: &str) -> Value {
     let variable = |name: &String| json!({"name": name, "valueFrom": {"secretKeyRef": {"name": secret, "key": name}}});
     // Kubernetes would replace `$(NAME)` by a variable, and `$$` by `$`.
-    let words = |words: &[String]| words.iter().map(|word| word.replace('$', "$$")).collect::<Vec<_>>();
+    let allow = |word: String, name: &String| word.replace(&format!("$$({name})"), &format!("$({name})"));
+    let words = |words: &[String]| words.iter().map(|word| job.expand.iter().fold(word.replace('$', "$$"), allow)).collect::<Vec<_>>();
     json!({
         "name": STEP,
         "image": job.image,

@@ -12,7 +12,7 @@ use super::{
     super::{folder::open_to_all, job::FOLDER},
     mounts::STEP_ROOT,
 };
-use crate::files::{FileError, Files, IN, Made, OUT, Origin, Storage, StoredFile};
+use crate::files::{FileError, FileErrorKind, Files, IN, Made, OUT, Origin, Storage, StoredFile};
 use crate::results::{self, Contents, Links};
 
 const RESULTS_MEMBER: &str = "results";
@@ -59,7 +59,12 @@ impl Transfer {
     async fn store_outputs(&self, has_failed: bool) -> Result<BTreeMap<String, StoredFile>, FileError> {
         let report = |problem| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: problem})));
         let made = Made { folder: FOLDER.into(), root: STEP_ROOT.into(), paths: self.paths.clone() };
-        Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, made, has_failed, &report).await
+        let stored = Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, made, has_failed, &report).await;
+        stored.map_err(|FileError { kind, message }| {
+            let is_private = kind == FileErrorKind::FileUnusable && message.contains("Permission denied");
+            let remedy = if is_private { "; let all users read it, as with `chmod -R a+rX`, or give the pod one `runAsUser`" } else { "" };
+            FileError { kind, message: message.replace(STEP_ROOT, "") + remedy }
+        })
     }
 
     /// When the pod ends: prints the results and stores the outputs that there are, unless `store` has stored them.

@@ -86,7 +86,10 @@ impl<'p> Places<'p> {
             if let File::Stored(expression) | File::Part(expression, _) = file {
                 files.insert(name.clone(), embedded(expression).into());
             }
-            let can_mount = matches!(file, File::Stored(_)) && artifact.get("mode").is_none();
+            // With a shell, a text needs no storage.
+            let text = if let (File::Raw(text), false) = (file, self.has_command()) { Some(text) } else { None };
+            files.extend(text.map(|text| (name.clone(), json!({"text": text.written()}))));
+            let can_mount = (matches!(file, File::Stored(_)) || text.is_some()) && artifact.get("mode").is_none();
             if can_mount && (!self.has_command() || at.text().starts_with('/') && !needs_owner && !self.is_on_volume(&at.text())) {
                 at.pass(self.check_volume(template, &at, volumes));
                 self.paths.insert(name, self.absolute(&at)?.written());

@@ -3,6 +3,8 @@
 mod files;
 mod set;
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 use self::files::Places;
@@ -13,21 +15,22 @@ use super::{
     document::At,
     obstacles::unless_copied,
     pod,
-    scope::{Outputs, Scope},
+    scope::{Outputs, POD_NAME, Scope},
     template::{Body, Converter, is_pod, member_of},
     text::{Text, kebab},
 };
 
 /// The variables of Argo that have a value only in a pod. The last one needs a `retryStrategy`.
-const OF_POD: [(&str, &str); 2] = [("pod.name", "$ARGO_POD_NAME"), ("retries", "$((QUORUS_ATTEMPT - 1))")];
+const OF_POD: [(&str, &str); 2] = [(POD_NAME, "$ARGO_POD_NAME"), ("retries", "$((QUORUS_ATTEMPT - 1))")];
 /// The variables that only Argo gives to a container.
 const OF_ARGO: &str = "ARGO_WORKFLOW_NAME ARGO_NODE_ID ARGO_TEMPLATE ARGO_DEADLINE ARGO_PROGRESS_FILE";
+const LEFT_OUT: &str = "readinessProbe terminationMessagePath terminationMessagePolicy";
 
 impl Converter<'_, '_> {
     pub(super) fn container(&mut self, template: &At<'_>, mut scope: Scope<'_>, id: String) -> Result<Body, Refusal> {
         let container = template.get("script").map_or_else(|| template.need("container"), Ok)?;
-        container.allow(&format!("name image command args source env workingDir resources readinessProbe {}", pod::OF_CONTAINER));
-        self.leave_out(&container, "readinessProbe");
+        container.allow(&format!("name image command args source env workingDir resources {LEFT_OUT} {}", pod::OF_CONTAINER));
+        self.leave_out(&container, LEFT_OUT);
         let whole = container.value.to_string();
         for name in OF_ARGO.split(' ').filter(|name| whole.contains(name) && container.list("env").iter().all(|own| own.name() != *name)) {
             container.refuse(format!("Argo sets `{name}`, and Quorus does not"), "read the variables QUORUS_* in the command");
@@ -40,11 +43,19 @@ impl Converter<'_, '_> {
         }
         let (mut around, mut rest) = (Around::default(), Map::new());
         let (mut env, mut in_pod) = (Map::new(), scope.clone());
-        in_pod.of_pod = &OF_POD[..if template.get("retryStrategy").is_some() { 2 } else { 1 }];
+        let mut of_profile = Vec::new();
+        in_pod.of_pod =
+            &OF_POD[usize::from(scope.values.contains_key(POD_NAME))..if template.get("retryStrategy").is_some() { 2 } else { 1 }];
         for variable in container.list("env").iter().filter(|variable| variable.get("valueFrom").is_none()) {
             variable.allow("name value");
-            let value = variable.get("value").map(|value| value.pass(expanded(&value, &container, &in_pod))).unwrap_or_default();
-            if value.needs_shell() {
+            let mut left = BTreeSet::new();
+            let value = variable.get("value").map(|value| value.pass(expanded(&value, &container, &in_pod, &mut left))).unwrap_or_default();
+            if let Some(name) = left.first() {
+                if value.needs_shell() {
+                    variable.refuse(format!("`$({name})` has a value only in the pod"), "let a shell read it, as `$NAME`");
+                }
+                of_profile.push(json!({"name": variable.name(), "value": pod::marked(&value)}));
+            } else if value.needs_shell() {
                 around.exports.push((variable.name(), value));
             } else {
                 env.insert(variable.name(), value.written());
@@ -68,7 +79,7 @@ impl Converter<'_, '_> {
             rest.extend((!amounts.is_empty()).then(|| (resource.to_owned(), amounts.into())));
         }
         rest.extend(made);
-        let has_token = self.pod(template, &container, &scope, &mut rest);
+        let has_token = self.pod(template, (&container, of_profile), &scope, &mut rest);
         self.note_programs(&container, has_token);
 
         // The `templateDefaults` of a workflow may have the image and the command.

@@ -15,6 +15,13 @@ const FUNCTIONS: &[(&str, usize, Kind, &str)] = &[
     ("trimPrefix sprig.trimPrefix", 2, Kind::Text, "($0.startsWith($1) ? $0.substring(size($1)) : $0)"),
     ("trimSuffix sprig.trimSuffix", 2, Kind::Text, "($0.endsWith($1) ? $0.substring(0, size($0) - size($1)) : $0)"),
     ("sprig.trunc", 2, Kind::Text, "(size($0) > $1 ? $0.substring(0, $1) : $0)"),
+    (
+        "sprig.base",
+        1,
+        Kind::Text,
+        "[$0.split('/').filter(part, part != '')].map(all, all != [] ? all[size(all) - 1] : $0 == '' ? '.' : '/')[0]",
+    ),
+    ("sprig.ext", 1, Kind::Text, "($0.lastIndexOf('.') > $0.lastIndexOf('/') ? $0.substring($0.lastIndexOf('.')) : '')"),
     ("lower sprig.lower", 1, Kind::Text, "$0.lowerAscii()"),
     ("upper sprig.upper", 1, Kind::Text, "$0.upperAscii()"),
     ("replace sprig.replace", 3, Kind::Text, "$0.replace($1, $2)"),

@@ -7,7 +7,7 @@ mod resource;
 use quorus_pods::merge;
 use serde_json::{Map, Value, json};
 
-pub(super) use self::profile::plain;
+pub(super) use self::profile::{marked, plain};
 use self::{patch::patched, profile::is_computed};
 use super::{
     document::At,
@@ -35,8 +35,18 @@ const VOLUME_CHARS_MAX: usize = 30;
 
 impl<'d> Converter<'_, 'd> {
     /// Adds the `profiles` and the `volume` of a step to its `with`. Returns true if the pod gets the token of an account.
-    pub(super) fn pod(&mut self, template: &At<'_>, container: &At<'_>, scope: &Scope<'_>, with: &mut Map<String, Value>) -> bool {
-        self.pod_with(template, step_container(container, scope), scope, with)
+    ///
+    /// `env` has the variables that read others, which have a value only in the pod.
+    pub(super) fn pod(
+        &mut self,
+        template: &At<'_>,
+        (container, env): (&At<'_>, Vec<Value>),
+        scope: &Scope<'_>,
+        with: &mut Map<String, Value>,
+    ) -> bool {
+        let mut step = step_container(container, scope);
+        merge(&mut step, json!({"env": (!env.is_empty()).then_some(env)}));
+        self.pod_with(template, step, scope, with)
     }
 
     /// Adds `image` and `profiles` to the parameters of a template of the library, whose pod has the account and the placement of an Argo
@@ -58,7 +68,13 @@ impl<'d> Converter<'_, 'd> {
         let (mut step, mut own) = (json!({"name": "step"}), Map::new());
         merge(&mut step, container);
         step.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| *value != json!([])));
-        self.pod_with(&At { value: &fields.into(), ..template.clone() }, step, scope, &mut own);
+        let has_account = self.pod_with(&At { value: &fields.into(), ..template.clone() }, step, scope, &mut own);
+        if template.get("resource").is_some() && !has_account && self.settings.is_some() {
+            self.note(
+                template,
+                "this names no `serviceAccountName`, so kubectl has the rights of the default account of the worker's pods",
+            );
+        }
         if own.contains_key("env") && template.get("resource").is_some() {
             template.refuse("a patch can't give variables to kubectl", "write them into a profile");
         }

@@ -44,7 +44,7 @@ pub(in crate::argo) fn plain(at: &At<'_>, scope: &Scope<'_>) -> Value {
 }
 
 /// A text for a profile.
-pub(super) fn marked(text: &Text) -> String {
+pub(in crate::argo) fn marked(text: &Text) -> String {
     let piece = |piece: &Piece| match piece {
         Piece::Literal(text) => text.clone(),
         Piece::Computed(expression) => format!("{MARK}{expression}{MARK}"),

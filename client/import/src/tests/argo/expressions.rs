@@ -44,6 +44,8 @@ fn operators_keep_their_meaning() {
         ("toJson(map(filter([1, 2, 3], {# > 1}), # * 2))", "[4,6]"),
         ("count(fromJSON($data).hosts, .cores > 2)", "2"),
         ("$text | trim() | upper()", "MAIN.GIT"),
+        ("sprig.base('a/b.c/') + sprig.base('') + sprig.base('//') + sprig.base(trim($text))", "b.c./Main.git"),
+        ("sprig.ext('a.b/c') + sprig.ext(trim($text)) + sprig.ext('a.tar.gz')", ".git.gz"),
     ]);
 }
 

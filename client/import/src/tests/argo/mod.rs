@@ -294,7 +294,7 @@ fn what_can_not_be_kept_is_refused_with_its_line_and_a_hint() {
         ("daemon: true, container: {image: i}", "can't be converted"),
         ("container: {image: i, command: [sh, -c, 'echo $ARGO_NODE_ID']}", "Argo sets `ARGO_NODE_ID`"),
         ("resource: {action: create, novelty: 1}", "`novelty` can't be converted"),
-        ("container: {image: '{{workflow.parameters.typo}}'}", "has no value"),
+        ("container: {image: '{{inputs.parameters.typo}}'}", "has no value"),
         ("container: {image: '{{=sprig.randAlpha(5)}}'}", "`sprig.randAlpha` in this expression"),
         ("nodeSelector: {'{{workflow.name}}': a}, container: {image: i}", "can't be computed"),
         ("podSpecPatch: 'priority: {{workflow.name}}', container: {image: i}", "can be computed"),

@@ -99,3 +99,23 @@ fn the_name_of_a_pod_in_an_input_differs_for_each_item() {
         |uid, index| evaluated(&spec["steps"][0]["for_each"]["steps"][0]["with"]["args"], &json!({"run": {"uid": uid}, "index": index}));
     assert!(name("a", 0) == name("a", 0) && name("a", 0) != name("a", 1) && name("a", 0) != name("b", 0));
 }
+
+#[test]
+fn the_name_of_a_pod_is_the_same_in_all_parts_of_a_shared_template() {
+    let job = "{name: job, container: {image: i, args: ['{{pod.name}}']}, outputs: {parameters: [{name: id, value: '{{pod.name}}'}]}}";
+    let library = document("WorkflowTemplate", "library", &format!("templates: [{job}]"));
+    let shared = converted(&library).definitions[0]["spec"].take();
+    assert_eq!([&shared["steps"][0]["with"]["args"][0], &shared["output"]["id"]], ["${input.pod_name}"; 2]);
+    assert_eq!(spec(&(library + &workflow("", CALL)))["steps"][0]["with"], json!({"pod_name": "${uuid(run.uid + '/pod_s')}"}));
+}
+
+#[test]
+fn kubernetes_expands_the_variables_that_only_a_pod_has() {
+    let env =
+        "env: [{name: KEY, valueFrom: {secretKeyRef: {name: s, key: k}}}, {name: HOST, value: db}, {name: URL, value: '$(KEY)@$(HOST)'}]";
+    let text = workflow("", &format!("container: {{image: i, command: [sh, -c, 'login $(URL) $(date)'], {env}}}"));
+    let with = json!({"image": "i", "command": ["sh", "-c", "login $(KEY)@db $(date)"], "expand": ["KEY"], "env": {"HOST": "db"}, "profiles": ["w-main"]});
+    assert_eq!(spec(&text)["steps"][0]["with"], with);
+    let variables = converted(&text).profiles["w-main"]["pod"]["spec"]["containers"][0]["env"].clone();
+    assert_eq!(variables[1], json!({"name": "URL", "value": "$(KEY)@db"}));
+}

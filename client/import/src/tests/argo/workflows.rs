@@ -151,3 +151,20 @@ fn a_refusal_names_each_obstacle_once() {
     let subjects: Vec<String> = obstacles(&text).iter().map(|message| message.split('`').nth(1).unwrap().to_owned()).collect();
     assert_eq!(subjects, ["novelty", "plugin", "memoize", "{{node.name}}", "tty", "sprig.randAlpha"]);
 }
+
+#[test]
+fn a_parallelism_that_the_order_of_the_steps_keeps_is_converted() {
+    let dag = |most: u32| {
+        let task = |(name, after)| format!("{{name: {name}, template: say, dependencies: [{after}]}}");
+        let tasks = [("a", ""), ("b", "a"), ("c", "a"), ("d", "b, c")].map(task).join(", ");
+        workflow("", &format!("parallelism: {most}, dag: {{tasks: [{tasks}]}}"))
+    };
+    assert!(obstacles(&dag(2)).is_empty());
+    assert!(obstacles(&dag(1))[0].contains("`parallelism`"));
+}
+
+#[test]
+fn a_library_whose_entry_point_does_not_exist_still_has_its_templates() {
+    let result = converted(&document("WorkflowTemplate", "t", "entrypoint: gone\ntemplates: [{name: a, container: {image: i}}]"));
+    assert!(result.definitions.len() == 1 && has_note(&result, "no workflow is written"));
+}

@@ -108,13 +108,13 @@ pub(super) fn run_in_image(
             Err(problem.with_hint("add it to `with`"))
         };
     }
-    for step in steps {
-        let (Some(Kind::Task(task)), Some(with)) = (&mut step.kind, &mut step.with) else { continue };
+    super::each_step(steps, &mut |step| {
+        let (Some(Kind::Task(task)), Some(with)) = (&mut step.kind, &mut step.with) else { return };
         let mut members: Map<String, Value> = serde_json::from_str(&with.json).unwrap_or_default();
         let stdin = members.shift_remove("stdin");
         members.extend([("image", "${input.image}"), ("profiles", "${input.profiles}")].map(|(key, value)| (key.into(), value.into())));
         members.insert("env".to_owned(), json!({STDIN_VARIABLE: stdin}));
         (task.r#type, with.json) = ("quorus.container".to_owned(), Value::Object(members).to_string());
-    }
+    });
     Ok(())
 }

@@ -10,9 +10,10 @@ use crate::plan::{Hint, Problem, did_you_mean};
 /// The members that are as in a task of type `exec`.
 const SHARED: [&str; 8] = ["command", "interpreter", "env", "workdir", "stop_on_error", "allow_truncated", "files", "results"];
 /// The other members, each with what it takes.
-const OWN: [(&str, &str); 6] = [
+const OWN: [(&str, &str); 7] = [
     ("image", "the name of an image, such as `debian:12`"),
     ("args", "a list of texts or numbers"),
+    ("expand", "a list of names of variables"),
     ("cpu", "a number of cores, such as 2, 0.5 or `500m`, or `request` and `limit` with such numbers"),
     ("memory", "a size of at least 6MiB, such as `512MiB` or `2GiB`, or `request` and `limit` with such sizes"),
     ("profiles", "a list of names, or of mappings with `name` and `with`"),
@@ -161,9 +162,10 @@ fn fits(name: &str, value: &Value) -> bool {
         ("cpu" | "memory", Value::Object(parts)) => {
             parts.iter().all(|(part, value)| matches!(part.as_str(), "request" | "limit") && !value.is_object() && fits(name, value))
         }
+        ("expand", Value::Array(names)) => names.iter().all(Value::is_string),
         ("profiles", Value::Array(_)) => is_profile(value),
         ("volume", Value::String(path)) => path.starts_with(['/', '$']),
-        ("args" | "cpu" | "memory" | "profiles" | "volume", Value::Null) => true,
+        ("args" | "expand" | "cpu" | "memory" | "profiles" | "volume", Value::Null) => true,
         _ => false,
     }
 }

@@ -1,4 +1,6 @@
-//! Converts the artifacts that have a place outside of the workflow: `http` and `s3`. A step before or after the template copies each.
+//! Converts the artifacts that have a place outside of the workflow: `http`, `git` and `s3`. A step before or after the template copies each.
+
+mod git;
 
 use serde_json::{Map, Value, json};
 
@@ -24,19 +26,28 @@ const REPOSITORY: &str = "artifact-repository";
 pub(super) enum Remote {
     Address(Text),
     S3(Object),
+    Git(Object),
 }
 
-/// A place in S3.
+/// A place in S3, or a commit.
 #[derive(Clone, Default)]
 pub(super) struct Object {
-    /// The parameters for a template of the library.
+    /// The `with` of the step that copies it.
     with: Map<String, Value>,
     /// The variables with the credentials, as parts of a profile.
     env: Vec<Value>,
+    /// True if it names a part of a place, which Argo ignores.
+    is_partial: bool,
 }
 
 /// The place of an input artifact.
 pub(super) fn file(artifact: &At<'_>, scope: &Scope<'_>) -> Result<Remote, Refusal> {
+    if let Some(git) = artifact.get("git") {
+        if artifact.is_true("optional") {
+            return Err(git.refusal("a repository can't be optional", "fetch it in a step before, with `quorus/git-checkout`"));
+        }
+        return git::clone_of(&git, scope).map(Remote::Git);
+    }
     let Some(s3) = artifact.get("s3") else { return address(artifact, scope).map(Remote::Address) };
     let mut object = object(&s3, scope)?;
     object.with.extend(is_packed(artifact)?.then(|| ("unpack".to_owned(), true.into())));
@@ -74,7 +85,9 @@ fn object(s3: &At<'_>, scope: &Scope<'_>) -> Result<Object, Refusal> {
     let mut object = Object::default();
     object.with.insert("key".to_owned(), scope.text(&s3.need("key")?)?.written());
     // Without both, Argo takes all but the key from its default repository.
-    let Some((bucket, endpoint)) = s3.get("bucket").zip(s3.get("endpoint")) else { return Ok(object) };
+    let Some((bucket, endpoint)) = s3.get("bucket").zip(s3.get("endpoint")) else {
+        return Ok(Object { is_partial: s3.value.as_object().is_some_and(|fields| fields.len() > 1), ..object });
+    };
     object.with.insert("bucket".to_owned(), scope.text(&bucket)?.written());
     let mut url = Text::literal(if s3.is_true("insecure") { "http://" } else { "https://" });
     url.append(scope.text(&endpoint)?);
@@ -95,7 +108,12 @@ impl Converter<'_, '_> {
         for (name, file) in scope.files.clone() {
             let File::Remote(remote) = file else { continue };
             let id = scope.unit.new_id(&format!("download-{name}"));
+            let file = if matches!(remote, Remote::Git(_)) { "files.file" } else { "file" };
             steps.push(match remote {
+                Remote::Git(Object { mut with, env, .. }) => {
+                    self.pod_of_quorus(template, (json!({"env": env}), "git"), scope, &mut with);
+                    json!({"id": id, "task": {"type": "quorus.container"}, "read_only": true, "with": with})
+                }
                 Remote::Address(url) => {
                     let needs = "which needs a worker for commands with `curl`; it unpacks no archive";
                     self.note(template, format!("`quorus/download` fetches `{name}`, {needs}"));
@@ -103,7 +121,7 @@ impl Converter<'_, '_> {
                 }
                 Remote::S3(object) => json!({"id": id, "use": "quorus/s3-get", "with": self.in_pod(template, scope, object)}),
             });
-            scope.files.insert(name, File::Stored(format!("steps.{id}.output.file")));
+            scope.files.insert(name, File::Stored(format!("steps.{id}.output.{file}")));
         }
         steps
     }
@@ -129,8 +147,11 @@ impl Converter<'_, '_> {
     }
 
     /// The parameters for a copy in a pod that has the account of the template.
-    fn in_pod(&mut self, template: &At<'_>, scope: &Scope<'_>, Object { mut with, env }: Object) -> Map<String, Value> {
+    fn in_pod(&mut self, template: &At<'_>, scope: &Scope<'_>, Object { mut with, env, is_partial }: Object) -> Map<String, Value> {
         let mut container = json!({"env": env});
+        if is_partial {
+            self.note(template, "an artifact in S3 lacks `bucket` or `endpoint`; as in Argo, all but its `key` is then left out");
+        }
         if !with.contains_key("bucket") {
             self.needs.has_repository = true;
             let named = self.settings.as_ref().and_then(|settings| settings.get("artifactRepositoryRef"));
