@@ -131,7 +131,8 @@ def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
 
 def test_the_templates_for_kubectl_work_with_encrypted_outputs(namespace, cluster, tmp_path):
     cluster.serve()
-    cluster.quorus("keys", "new", tmp_path / "keys")
+    (tmp_path / "keys").write_text("k1:" + run("openssl", "rand", "-base64", "32"))
+    (tmp_path / "keys").chmod(0o600)
     cluster.worker("exec", "--keys", tmp_path / "keys", "--encrypt=stdout,stderr,json,results.object,results.values")
     notes = {"namespace": namespace, "manifest": {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}, "data": {"a": "b"}}}
     steps = [
