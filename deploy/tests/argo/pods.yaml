@@ -12,7 +12,8 @@ spec:
   templates:
     - name: main
       metadata: {labels: {shop: "{{workflow.parameters.shop}}"}}
-      volumes: [{name: shared, emptyDir: {}}]
+      # Argo leaves out the misspelt field, and a volume without a source is an empty folder.
+      volumes: [{name: shared, emptyDirectory: {}}]
       initContainers:
         - name: note
           image: IMAGE

@@ -20,6 +20,8 @@ pub struct Profile {
     namespaces: Vec<String>,
     /// `None` if its texts are final.
     parameters: Option<Parameters>,
+    /// True if `pod` may have fields that Kubernetes does not know, and so leaves out.
+    pub(super) allow_unknown_fields: bool,
     pub(super) pod: Option<PodTemplate>,
     pub(super) run_options: Option<Vec<String>>,
 }
@@ -29,6 +31,8 @@ pub struct Profile {
 struct Written {
     namespaces: Vec<String>,
     input_schema: Option<Value>,
+    #[serde(default)]
+    allow_unknown_fields: bool,
     pod: Option<Value>,
     run_options: Option<Vec<String>>,
 }
@@ -40,7 +44,7 @@ impl FromStr for Profile {
     fn from_str(text: &str) -> Result<Self, String> {
         let value = read_yaml(text)?;
         let expected = "a profile has `namespaces`, and `pod`, `run_options` or both";
-        let Written { namespaces, input_schema, pod, run_options } =
+        let Written { namespaces, input_schema, allow_unknown_fields, pod, run_options } =
             serde_json::from_value(value).map_err(|error| format!("{error}; {expected}"))?;
         if pod.is_none() && run_options.is_none() {
             return Err(expected.to_owned());
@@ -53,7 +57,7 @@ impl FromStr for Profile {
         }
         let parameters = input_schema.as_ref().map(Parameters::new).transpose().map_err(|why| format!("`input_schema`: {why}"))?;
         let pod = pod.map(PodTemplate::of).transpose().map_err(|why| format!("`pod`: {why}"))?;
-        let profile = Self { namespaces, parameters, pod, run_options };
+        let profile = Self { namespaces, parameters, allow_unknown_fields, pod, run_options };
         profile.sample()?;
         Ok(profile)
     }
@@ -77,7 +81,8 @@ impl Profile {
     fn filled(&self, values: &Values) -> Result<Self, String> {
         let pod = self.pod.as_ref().map(|pod| values.in_pod(pod.value()).and_then(PodTemplate::of)).transpose()?;
         let filled = |options: &Vec<String>| options.iter().map(|option| values.in_text(option, false)).collect();
-        Ok(Self { namespaces: Vec::new(), parameters: None, pod, run_options: self.run_options.as_ref().map(filled).transpose()? })
+        let run_options = self.run_options.as_ref().map(filled).transpose()?;
+        Ok(Self { namespaces: Vec::new(), parameters: None, allow_unknown_fields: self.allow_unknown_fields, pod, run_options })
     }
 }
 

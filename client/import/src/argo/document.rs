@@ -8,7 +8,7 @@ use quorus_language::{
 };
 use serde_json::Value;
 
-use super::{Refusal, definitions::Key, obstacles::Obstacles};
+use super::{Refusal, definitions::Key, obstacles::Obstacles, text::kebab};
 
 pub(super) const CLUSTER_KIND: &str = "ClusterWorkflowTemplate";
 /// The most places of comments that a note lists.
@@ -31,6 +31,8 @@ pub(super) struct Document {
     comments: Vec<Span>,
     /// For the name of each template, its position and how often the templates of this document call it.
     templates: BTreeMap<String, (usize, usize)>,
+    /// For the name of each template in Quorus, the first name in Argo that gives it.
+    spellings: BTreeMap<String, String>,
 }
 
 impl Document {
@@ -41,8 +43,9 @@ impl Document {
             let (map, mistake) = (Arc::new(map), mistake.map(Box::new));
             let of = |path, value| {
                 let (source, mistake, obstacles, map) = (source.clone(), mistake.clone(), obstacles.clone(), map.clone());
-                let (inferred_namespace, comments, templates) = Default::default();
-                Self { source, position: 0, mistake, inferred_namespace, obstacles, value, path, map, comments, templates }.prepared()
+                let (inferred_namespace, comments, templates, spellings) = Default::default();
+                Self { source, position: 0, mistake, inferred_namespace, obstacles, value, path, map, comments, templates, spellings }
+                    .prepared()
             };
             let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
             match value.get_mut("items").and_then(Value::as_array_mut).filter(|_| is_list).map(std::mem::take) {
@@ -67,14 +70,15 @@ impl Document {
             self.value["spec"].take();
         }
         read_octals(&mut self.value, &self.path, &self.map, &self.source.text);
-        let mut templates = BTreeMap::new();
+        let (mut templates, mut spellings) = (BTreeMap::new(), BTreeMap::new());
         for (position, template) in self.templates().iter().enumerate() {
             templates.entry(template.name()).or_insert((position, 0));
+            spellings.entry(kebab(&template.name())).or_insert_with(|| template.name());
         }
         for name in self.templates().iter().flat_map(steps_of).filter_map(|step| step.get("template")) {
             templates.entry(name.text()).and_modify(|(_, calls)| *calls += 1);
         }
-        Self { templates, ..self }
+        Self { templates, spellings, ..self }
     }
 
     fn span(&self) -> Span {
@@ -143,6 +147,11 @@ impl Document {
 
     pub(super) fn templates(&self) -> Vec<At<'_>> {
         self.spec().map(|spec| spec.list("templates")).unwrap_or_default()
+    }
+
+    /// True if an earlier template has another name in Argo, and the same one in Quorus.
+    pub(super) fn has_earlier_namesake(&self, template: &At<'_>) -> bool {
+        self.spellings.get(&kebab(&template.name())).is_some_and(|first| *first != template.name())
     }
 
     /// The template that has this name.

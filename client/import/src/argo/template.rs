@@ -389,6 +389,9 @@ pub(super) fn shared<'d>(definitions: &Definitions<'d>, template: &At<'d>) -> Sh
     let (document, name) = (template.document, shared_name(definitions, template));
     let is_for_all = document.kind() == CLUSTER_KIND;
     let result = Rc::new(document.obstacles.collect(|| {
+        if document.has_earlier_namesake(template) {
+            return Err(template.refusal(format!("two templates would have the name `{name}`"), "rename one of them"));
+        }
         let mut converter = Converter::new(definitions, document, None);
         let (mut spec, signature) =
             converter.template(template, if is_for_all { format!("{CLUSTER_NAMESPACE}/{name}") } else { name.clone() })?;

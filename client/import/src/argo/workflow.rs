@@ -110,9 +110,13 @@ fn library<'d>(
     document: &'d Document,
     Conversion { result, obstacles }: &mut Conversion,
 ) -> Vec<Diagnostic> {
-    let mut of_copies = Vec::new();
+    let (mut of_copies, mut names) = (Vec::new(), BTreeSet::new());
     for template in document.templates() {
         let name = template.name();
+        if !names.insert(name.clone()) {
+            result.notes.push(template.note(format!("this second template `{name}` is left out: Argo finds only the first")));
+            continue;
+        }
         match &*shared(definitions, &template) {
             Ok(shared) => result.extend(shared.result.clone()),
             Err(found) if found.iter().all(needs_workflow) => {

@@ -188,7 +188,16 @@ impl Pods {
         let (cpu, memory) = (settings.rules.cpu_max, settings.rules.memory_max);
         let mut job = Job { name, image, has_folder: settings.storage.is_some(), files, cpu, memory, ..Job::default() };
         template.lower_defaults(&mut job);
-        match self.api.create("pods?dryRun=All&fieldValidation=Strict", &self.common.pod(&job, &template, "quorus-sample", "")).await {
+        let pod = self.common.pod(&job, &template, "quorus-sample", "");
+        let mut checked = self.api.create("pods?dryRun=All&fieldValidation=Strict", &pod).await;
+        if let Err(Refusal { message, .. }) = &checked
+            && message.contains("strict decoding error")
+            && profiles.iter().any(|profile| profile.allow_unknown_fields)
+        {
+            warn!(target: LOG, error = message, source, "Kubernetes leaves out the fields that it does not know");
+            checked = self.api.create("pods?dryRun=All", &pod).await;
+        }
+        match checked {
             Ok(_) => Ok(()),
             Err(Refusal { code: Refusal::NOT_FOUND, message }) => Err(format!("Kubernetes would refuse the worker's pods: {message}")),
             Err(Refusal { code, message }) if is_guessed && code != 400 => {

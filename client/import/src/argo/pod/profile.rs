@@ -128,7 +128,8 @@ impl Converter<'_, '_> {
             parameters.take(&mut pod, &mut Vec::new());
             profile["input_schema"] = json!({"properties": parameters.properties});
         }
-        profile["pod"] = pod;
+        // Argo leaves out a misspelt field, so a definition that works can have one.
+        (profile["allow_unknown_fields"], profile["pod"]) = (true.into(), pod);
         let (namespace, definition) = (self.document.namespace().unwrap_or_default(), self.definitions.name(self.document));
         let name = self.definitions.profiles.borrow_mut().name(&kebab(&format!("{namespace}-{definition}-{part}")), &profile);
         self.named.push(name.clone());

@@ -216,7 +216,7 @@ podSpecPatch: '{"containers": [{"name": "main", "resources": {"limits": {"cpu": 
     );
     let (all, own) =
         (json!({"serviceAccountName": "robot", "automountServiceAccountToken": true}), json!([{"name": "step", "env": [key]}]));
-    let profile = |spec: Value| json!({"namespaces": ["default"], "pod": {"spec": spec}});
+    let profile = |spec: Value| json!({"namespaces": ["default"], "allow_unknown_fields": true, "pod": {"spec": spec}});
     assert_eq!(json!(result.profiles), json!({"w-main": profile(json!({"containers": own})), "w-pods": profile(all)}));
 }
 

@@ -168,3 +168,18 @@ fn a_library_whose_entry_point_does_not_exist_still_has_its_templates() {
     let result = converted(&document("WorkflowTemplate", "t", "entrypoint: gone\ntemplates: [{name: a, container: {image: i}}]"));
     assert!(result.definitions.len() == 1 && has_note(&result, "no workflow is written"));
 }
+
+#[test]
+fn no_two_shared_templates_have_the_same_name() {
+    let library = |second: &str| {
+        document(
+            "WorkflowTemplate",
+            "t",
+            &format!("templates: [{{name: a-b, container: {{image: i}}}}, {{name: {second}, container: {{image: j}}}}]"),
+        )
+    };
+    let result = converted(&library("a-b"));
+    assert_eq!((result.definitions.len(), &result.definitions[0]["spec"]["steps"][0]["with"]["image"]), (1, &json!("i")));
+    assert!(has_note(&result, "Argo finds only the first"));
+    assert_eq!(obstacles(&library("A-b")), ["two templates would have the name `t.a-b`"]);
+}
