@@ -28,8 +28,9 @@ impl<'d> Settings<'d> {
         let own = document.spec()?;
         let referenced = own.get("workflowTemplateRef").map(|reference| definitions.library(&reference)?.spec()).transpose()?;
         let settings = Self { specs: [own].into_iter().chain(referenced).collect(), per_step: BTreeSet::new() };
-        let computed = settings.for_pods().filter(|(_, at)| at.value.to_string().contains("{{")).map(|(key, _)| key.to_owned());
-        Ok(Self { per_step: computed.collect(), ..settings })
+        // A worker checks each profile alone, so a container's claims must be in the profile that names them.
+        let per_step = settings.for_pods().filter(|(key, at)| *key == "resourceClaims" || at.value.to_string().contains("{{"));
+        Ok(Self { per_step: per_step.map(|(key, _)| key.to_owned()).collect(), ..settings })
     }
 
     /// What it sets for all pods, without its `podSpecPatch`.

@@ -63,6 +63,7 @@ fn a_field_that_a_template_replaces_or_that_is_computed_is_no_default() {
     assert_eq!(pods("nodeSelector: {a: all}", "nodeSelector: {b: own}"), json!([{"nodeSelector": {"b": "own"}}]));
     assert_eq!(pods("tolerations: [{key: a}]", "podSpecPatch: 'tolerations: [{key: b}]'"), json!([{"tolerations": [{"key": "b"}]}]));
     assert_eq!(pods("nodeSelector: {a: '{{workflow.parameters.v}}'}", "timeout: 1m"), json!([{"nodeSelector": {"a": "${input.v}"}}]));
+    assert_eq!(pods("resourceClaims: [{name: gpu}]", "timeout: 1m"), json!([{"resourceClaims": [{"name": "gpu"}]}]));
     let without_token = json!([{"automountServiceAccountToken": false, "serviceAccountName": "own"}]);
     assert_eq!(pods("automountServiceAccountToken: false", "serviceAccountName: own"), without_token);
 }
