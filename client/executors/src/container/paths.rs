@@ -1,7 +1,7 @@
 //! Where the files and the results of a step are in its container, if not below `/quorus`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Component, Path, PathBuf},
 };
 
@@ -59,7 +59,9 @@ impl Paths {
             let folder = Some(folder_for(&path, false)).filter(|folder| *folder != path);
             paths.written.push((path, folder.ok_or_else(|| refused("must be in a folder, such as /tmp"))?));
         }
-        paths.written.sort_by_key(|(_, folder)| folder.components().count());
+        paths.written.sort_by_key(|(path, folder)| (folder.components().count(), path.clone()));
+        let mut seen = BTreeSet::new();
+        paths.written.retain(|(path, _)| seen.insert(path.clone()));
         Ok((files, paths))
     }
 }

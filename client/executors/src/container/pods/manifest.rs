@@ -313,7 +313,7 @@ mod tests {
         let requests = json!({"cpu": "100m", "memory": "67108864"});
         assert_eq!(step["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "67108864"}}));
         assert_eq!(store["resources"], json!({"requests": requests, "limits": {"cpu": "2000m", "memory": "268435456"}}));
-        assert!(mounts(store).contains(" own:/step/tmp "), "{store}");
+        assert!(mounts(store).contains(" own:/step/0/tmp "), "{store}");
         assert_eq!(pod["metadata"]["annotations"]["sidecar.istio.io/nativeSidecar"], "true");
     }
 
@@ -331,7 +331,10 @@ mod tests {
         let with = json!({"image": "debian", "results": {"a": {"path": "/tmp/a"}, "b": {"path": "/tmp/b"}, "c": {"path": "/tmp/w/c"}}});
         let pod =
             pod("spec: {containers: [{name: step, volumeMounts: [{name: w, mountPath: /tmp/w}, {name: x, mountPath: /tmp/x}]}]}", with);
-        assert_eq!(mounts(&pod["spec"]["containers"][0]), "results:/quorus/results w:/step/tmp/w tmp:/step/tmp transfer:/run/quorus");
+        assert_eq!(
+            mounts(&pod["spec"]["containers"][0]),
+            "results:/quorus/results tmp:/step/0/tmp tmp:/step/1/tmp w:/step/2/tmp/w transfer:/run/quorus"
+        );
     }
 
     #[test]
@@ -341,7 +344,10 @@ mod tests {
         let ([fetch, keep, step], store) = ([0, 1, 2].map(|at| mounts(&pod["spec"]["initContainers"][at])), &pod["spec"]["containers"][0]);
         assert_eq!(fetch, "files:/quorus transfer:/run/quorus");
         assert_eq!(step, "files:/quorus files/in/src:/src path-1:/usr/bin");
-        assert_eq!(keep, "files:/quorus files/in/src:/step/src path-1:/step/usr/bin transfer:/run/quorus");
+        assert_eq!(keep, "files:/quorus files/in/src:/step/0/src path-1:/step/1/usr/bin transfer:/run/quorus");
         assert_eq!(keep, mounts(store));
+        let around = json!({"in": {"tools": []}, "out": ["all"], "paths": {"tools": "/src/x/bin", "all": "/src"}});
+        let error = mounts::check(&job(json!({"image": "debian", "files": around})).unwrap(), &Value::Null).unwrap_err();
+        assert!(error.to_string().contains("has the mount /src/x/bin inside of it"), "{error}");
     }
 }

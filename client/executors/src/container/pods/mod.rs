@@ -16,6 +16,7 @@ mod upkeep;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -224,7 +225,7 @@ impl Pods {
             return Err(refused("ProfileNotAllowed", format!("a profile or the worker's `--template` gives the step `{field}`, {why}")));
         }
         template.lower_defaults(job);
-        Ok(())
+        mounts::check(job, template.container(STEP))
     }
 
     fn template_for(&self, job: &Job, profiles: &[Profile]) -> Result<PodTemplate, TaskError> {
@@ -459,7 +460,8 @@ fn transfer_of(attempt: &Attempt) -> Option<String> {
     if storage.is_none() && job.results.is_empty() {
         return None;
     }
-    let results = job.result_paths().into_iter().map(|(name, path)| (name, mounts::seen_by_store(&path))).collect();
-    let (origin, files, paths) = (Origin::of(&attempt.context), job.files.clone(), job.paths.outputs.clone());
+    let seen = |all: BTreeMap<String, PathBuf>| all.into_iter().map(|(name, path)| (name, mounts::seen_by_store(job, &path))).collect();
+    let (paths, results) = (seen(job.paths.outputs.clone()), seen(job.result_paths()));
+    let (origin, files) = (Origin::of(&attempt.context), job.files.clone());
     Some(json!(Transfer { storage: storage.unwrap_or_default(), origin, files, paths, results }).to_string())
 }

@@ -1,18 +1,20 @@
 //! The mounts through which the containers of a pod share the files and the results of its step.
 //!
-//! The step chooses the paths, and the containers that copy files have the credentials of the storage. So these get the step's mounts only
-//! below [`STEP_ROOT`], where they can't replace a program or a setting.
+//! The step chooses the paths, and the containers that copy files have the credentials of the storage. So these get each mount of the step
+//! in a folder of its own below [`STEP_ROOT`], and never one inside of another. A step could put a link in the way of an inner mount, and so
+//! move it over their program.
 
 use std::path::{Path, PathBuf};
 
 use quorus_pods::merge;
+use quorus_sdk::TaskError;
 use serde_json::{Value, json};
 
 use super::super::job::{FOLDER, Job, RESULTS_FOLDER, TMP};
 use crate::files::IN;
 
 /// Where `store` and `keep` have those mounts of the step that its outputs and results are in.
-pub(super) const STEP_ROOT: &str = "/quorus-step";
+const STEP_ROOT: &str = "/quorus-step/";
 const FILES_VOLUME: &str = "quorus-files";
 const RESULTS_VOLUME: &str = "quorus-results";
 
@@ -36,18 +38,46 @@ pub(super) fn add(job: &Job, pod: &mut Value, step: &mut Value, files: &mut Valu
             share(&name, folder, &mut [step]);
         }
     }
-    let is_needed = |mounted: &Path| job.paths.written.iter().any(|(path, _)| path.starts_with(mounted) || mounted.starts_with(path));
-    let moved = |(mounted, mount): (&Path, &Value)| {
+    let moved = |(path, _): &(PathBuf, PathBuf)| {
+        let (mounted, mount) =
+            mounts(step).filter(|(mounted, _)| path.starts_with(mounted)).max_by_key(|(mounted, _)| mounted.iter().count())?;
         let mut mount = mount.clone();
-        mount["mountPath"] = json!(seen_by_store(mounted));
-        mount
+        mount["mountPath"] = json!(below_root(job, path, mounted));
+        Some(mount)
     };
-    mounts(step).filter(|(mounted, _)| is_needed(mounted)).map(moved).collect()
+    job.paths.written.iter().filter_map(moved).collect()
 }
 
-/// Where `store` and `keep` find a path of the step.
-pub(super) fn seen_by_store(path: &Path) -> PathBuf {
-    if path.starts_with(FOLDER) { path.to_owned() } else { Path::new(STEP_ROOT).join(path.strip_prefix("/").unwrap_or(path)) }
+/// Refuses an output that has a mount inside of it, because it would be stored without that. `step` has the operator's settings.
+pub(super) fn check(job: &Job, step: &Value) -> Result<(), TaskError> {
+    let own = job.paths.inputs.values().map(PathBuf::as_path).chain(job.volume.iter().map(Path::new));
+    for mounted in own.chain(mounts(step).map(|(mounted, _)| mounted)) {
+        if let Some((name, _)) = job.paths.outputs.iter().find(|(_, path)| mounted != *path && mounted.starts_with(path)) {
+            let remedy = format!("in a pod, copy it to $QUORUS_OUT/{name} in the command");
+            return Err(TaskError::invalid_input(format!(
+                "`files.paths.{name}` has the mount {} inside of it; {remedy}",
+                mounted.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Where `store` and `keep` find an output or a result of the step.
+pub(super) fn seen_by_store(job: &Job, path: &Path) -> PathBuf {
+    below_root(job, path, path)
+}
+
+/// A `part` of the path of an output, in the folder for this output.
+fn below_root(job: &Job, path: &Path, part: &Path) -> PathBuf {
+    let number = job.paths.written.iter().position(|(written, _)| written == path);
+    number.map_or_else(|| part.to_owned(), |number| format!("{STEP_ROOT}{number}{}", part.display()).into())
+}
+
+/// A message of `store` or `keep`, with the paths that the step knows.
+pub(super) fn with_paths_of_step(message: &str) -> String {
+    let mut parts = message.split(STEP_ROOT);
+    parts.next().into_iter().chain(parts.map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()))).collect()
 }
 
 fn mounts(container: &Value) -> impl Iterator<Item = (&Path, &Value)> {

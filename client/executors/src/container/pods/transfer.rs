@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     super::{folder::open_to_all, job::FOLDER},
-    mounts::STEP_ROOT,
+    mounts::with_paths_of_step,
 };
 use crate::files::{FileError, FileErrorKind, Files, IN, Made, OUT, Origin, Storage, StoredFile};
 use crate::results::{self, Contents, Links};
@@ -29,7 +29,7 @@ pub struct Transfer {
     pub(super) storage: String,
     pub(super) origin: Origin,
     pub(super) files: Files,
-    /// The outputs that are not in `out/`, with their paths in the step's container.
+    /// The outputs that are not in `out/`, with their paths in `store` and `keep`.
     #[serde(default)]
     pub(super) paths: BTreeMap<String, PathBuf>,
     /// The file of each result.
@@ -57,13 +57,14 @@ impl Transfer {
     }
 
     async fn store_outputs(&self, has_failed: bool) -> Result<BTreeMap<String, StoredFile>, FileError> {
-        let report = |problem| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: problem})));
-        let made = Made { folder: FOLDER.into(), root: STEP_ROOT.into(), paths: self.paths.clone() };
+        let report =
+            |problem: String| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: with_paths_of_step(&problem)})));
+        let made = Made { folder: FOLDER.into(), root: "/".into(), paths: self.paths.clone() };
         let stored = Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, made, has_failed, &report).await;
         stored.map_err(|FileError { kind, message }| {
             let is_private = kind == FileErrorKind::FileUnusable && message.contains("Permission denied");
             let remedy = if is_private { "; let all users read it, as with `chmod -R a+rX`, or give the pod one `runAsUser`" } else { "" };
-            FileError { kind, message: message.replace(STEP_ROOT, "") + remedy }
+            FileError { kind, message: with_paths_of_step(&message) + remedy }
         })
     }
 

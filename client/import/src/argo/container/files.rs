@@ -28,6 +28,11 @@ pub(in crate::argo) fn file_name(output: &At<'_>) -> String {
     format!("{}{}", if output.is_true("optional") { OPTIONAL } else { "" }, snake(&output.name()))
 }
 
+/// In a pod, an output can't have a mount inside of it.
+fn is_inside(path: &str, folder: &str) -> bool {
+    Path::new(path).starts_with(folder) && Path::new(path) != Path::new(folder)
+}
+
 /// Decides how each file of a container gets to its path.
 pub(super) struct Places<'p> {
     container: &'p At<'p>,
@@ -89,7 +94,12 @@ impl<'p> Places<'p> {
             // With a shell, a text needs no storage.
             let text = if let (File::Raw(text), false) = (file, self.has_command()) { Some(text) } else { None };
             files.extend(text.map(|text| (name.clone(), json!({"text": text.written()}))));
-            let can_mount = (matches!(file, File::Stored(_)) || text.is_some()) && artifact.get("mode").is_none();
+            let is_in_output = template
+                .list("outputs.artifacts")
+                .iter()
+                .filter_map(|output| output.get("path"))
+                .any(|output| is_inside(&at.text(), &output.text()));
+            let can_mount = (matches!(file, File::Stored(_)) || text.is_some()) && artifact.get("mode").is_none() && !is_in_output;
             if can_mount && (!self.has_command() || at.text().starts_with('/') && !needs_owner && !self.is_on_volume(&at.text())) {
                 at.pass(self.check_volume(template, &at, volumes));
                 self.paths.insert(name, self.absolute(&at)?.written());
@@ -134,7 +144,8 @@ impl<'p> Places<'p> {
     fn is_for_worker(&self, path: &str) -> bool {
         let mut in_use = self.volumes().into_iter().chain(self.container.get("workingDir").map(|folder| folder.text()));
         let has_own_tmp = path.starts_with("/tmp/") && !in_use.any(|folder| Path::new(&folder).starts_with("/tmp"));
-        !self.has_command() || has_own_tmp || self.mounted.iter().any(|input| Path::new(path).starts_with(input))
+        let is_in_input = self.mounted.iter().any(|input| Path::new(path).starts_with(input));
+        (!self.has_command() || has_own_tmp || is_in_input) && !self.volumes().iter().any(|folder| is_inside(folder, path))
     }
 
     /// The folder that the worker makes empty for an output. `None` if it is in a volume or in an input.

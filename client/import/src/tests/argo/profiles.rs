@@ -81,6 +81,7 @@ fn the_worker_gives_files_their_paths_unless_that_would_differ_from_argo() {
     assert_eq!(paths("command: [sh, -c, 'chmod +x /run']", "/run", "/tmp/b"), json!({"a": "/tmp/b"}));
     assert_eq!(paths("command: [go], volumeMounts: [{name: d, mountPath: /tmp}]", "/tmp/a", "/tmp/b"), Value::Null);
     assert!(has_note(&converted(&text("args: [go]", "/src", "/out/report")), "/out begins empty"));
+    assert_eq!(paths("command: [go]", "/tmp/work/a", "/tmp/work"), json!({"a": "/tmp/work"}), "an output has no mount inside of it");
     let mounted = "volumeMounts: [{name: d, mountPath: /data}]";
     assert_eq!(paths(mounted, "/data/a", "/data/b"), json!({"a_in": "/data/a", "a": "/data/b"}));
     assert_refused(&text(mounted, "/data/a", "/data/b").replace("emptyDir: {}", "hostPath: {path: /d}"), "copy this input into the volume");
