@@ -26,6 +26,15 @@ def failing(naming, command="exit 1"):
     return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {naming: "fails"}, "spec": {"backoffLimit": 0, "template": template}}
 
 
+def adopts_without_the_server(namespace, apply):
+    """An object that another tool has made is applied as by `kubectl apply`, so the tool can still change it without a conflict."""
+    run("kubectl", "create", "configmap", "adopted", "--namespace", namespace, "--from-literal=a=1")
+    apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "adopted"}, "data": {"b": "2"}})
+    found = json.loads(run("kubectl", "get", "configmap/adopted", "--namespace", namespace, "--output=json", "--show-managed-fields"))
+    assert found["data"] == {"a": "1", "b": "2"}
+    assert {manager["operation"] for manager in found["metadata"]["managedFields"]} == {"Update"}
+
+
 def test_kubectl_apply_keeps_values_and_waits_for_its_objects(namespace, cluster):
     cluster.serve()
     cluster.worker("exec")
@@ -78,6 +87,10 @@ def test_kubectl_apply_keeps_values_and_waits_for_its_objects(namespace, cluster
     assert get("configmap/large")["data"] == LARGE["data"]
     applied("small-again", manifest={**LARGE, "data": {"other": "b"}})
     assert get("configmap/large")["data"] == {"other": "b"}
+    applied("large-again", manifest=LARGE)
+    applied("small-in-list", manifest={"apiVersion": "v1", "kind": "List", "items": [notes, {**LARGE, "data": {"third": "c"}}]})
+    assert get("configmap/large")["data"] == {"third": "c"}
+    adopts_without_the_server(namespace, lambda manifest: applied("adopted", manifest=manifest))
 
 
 def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
@@ -115,7 +128,9 @@ def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"key": "hidden"}}
     assert "aGlkZGVu" not in json.dumps(done("secret", action="apply", manifest=secret))
     assert done("large", action="apply", manifest=LARGE)["object"]["data"] == LARGE["data"]
-    assert done("small-again", action="apply", manifest={**LARGE, "data": {"other": "3"}})["object"]["data"] == {"other": "3"}
+    small = done("small-again", action="apply", manifest={**LARGE, "data": {"other": "3"}})["object"]
+    assert small["data"] == {"other": "3"} and "managedFields" not in small["metadata"]
+    adopts_without_the_server(namespace, lambda manifest: done("adopted", action="apply", manifest=manifest))
     assert failure("no-number", action="get", arguments=["configmap", "large"], fail_if="data.other > 0")["type"] == "InvalidInput"
     both = {"apiVersion": "v1", "kind": "List", "items": [failing("generateName", "sleep 600"), failing("generateName")]}
     assert failure("second-fails", manifest=both, **ends)["type"] == "ObjectFailed"
@@ -127,6 +142,11 @@ def test_kubectl_acts_once_and_waits_for_a_condition(namespace, cluster):
     for name in ["delete", "delete-again"]:
         done(name, action="delete", arguments=["configmap", "large"])
     assert cluster.failure("deleted")["type"] == "ObjectMissing"
+    start("replaced", action="get", arguments=["configmap", "adopted"], until="data.a == 'new'")
+    until("it waits", lambda: "`until` is false" in cluster.logs("replaced"))
+    other = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "adopted"}, "data": {"a": "new"}}
+    run("kubectl", "replace", "--force", "--namespace", namespace, "--filename=-", input=json.dumps(other))
+    assert cluster.failure("replaced")["type"] == "ObjectMissing"
 
 
 def test_the_templates_for_kubectl_work_with_encrypted_outputs(namespace, cluster, tmp_path):

@@ -25,8 +25,10 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 const OBJECT_BYTES_MAX: usize = 512 * 1024;
 /// The annotation in which `kubectl apply` repeats an object. It may have 256 KiB.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// What kubectl says if that annotation is too large or missing. Without it, only the server knows which fields to remove.
-const NEEDS_SERVER: [&str; 2] = ["metadata.annotations: Too long", "is missing the kubectl.kubernetes.io/last-applied"];
+/// What kubectl says if that annotation is too large.
+const TOO_LARGE: &str = "metadata.annotations: Too long";
+/// What it says if an object has none.
+const NO_ANNOTATION: &str = "is missing the kubectl.kubernetes.io/last-applied";
 const GENERATED: &str = "cannot use generate name with apply";
 /// What the evaluator says of a member or an element that does not exist.
 const ABSENT: [&str; 4] = ["no such key", "has no such", "is null", "out of bounds"];
@@ -135,8 +137,8 @@ async fn act(context: &str, given: &Action) -> Result<Vec<Value>, Failure> {
     };
     let mut words = given.words(file.as_deref(), file.as_deref().is_some_and(|file| given.action == "patch" && has_kind(file)));
     let mut ended = execute(context, &words).await?;
-    if given.action == "apply" && NEEDS_SERVER.iter().any(|sign| String::from_utf8_lossy(&ended.stderr).contains(sign)) {
-        log("an object is too large for the annotation of `kubectl apply`, or has none, so the server applies the manifest");
+    if given.action == "apply" && needs_server(&ended) {
+        log("an object is or was too large for the annotation of `kubectl apply`, so the server applies the manifest");
         words.extend(["--server-side", "--force-conflicts"].map(str::to_owned));
         ended = execute(context, &words).await?;
     }
@@ -146,7 +148,25 @@ async fn act(context: &str, given: &Action) -> Result<Vec<Value>, Failure> {
         printed.lines().for_each(|name| log(&format!("{name} is deleted")));
         return Ok(Vec::new());
     }
-    objects_in(&printed)
+    let mut objects = objects_in(&printed)?;
+    for metadata in objects.iter_mut().filter(|_| given.action == "apply").filter_map(|object| object.get_mut("metadata")?.as_object_mut())
+    {
+        metadata.shift_remove("managedFields");
+    }
+    Ok(objects)
+}
+
+/// True if an object is too large for the annotation, or if the server has applied it before. Then only the server knows which fields to
+/// remove.
+fn needs_server(applied: &Output) -> bool {
+    let messages = String::from_utf8_lossy(&applied.stderr);
+    let is_of_server = |object: &Value| {
+        let mut managers = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+        managers.any(|one| one["manager"] == "kubectl" && one["operation"] == "Apply")
+    };
+    messages.contains(TOO_LARGE)
+        || messages.contains(NO_ANNOTATION)
+            && objects_in(&String::from_utf8_lossy(&applied.stdout)).is_ok_and(|objects| objects.iter().any(is_of_server))
 }
 
 impl Action {
@@ -159,7 +179,11 @@ impl Action {
             words.push(format!("--type={}", self.patch_type));
             words.extend(file.map(|file| format!("--patch-file={}", file.display())));
         }
-        let last: &[&str] = if self.action == "delete" { &["--ignore-not-found", "--output=name"] } else { &["--output=json"] };
+        let last: &[&str] = match self.action.as_str() {
+            "delete" => &["--ignore-not-found", "--output=name"],
+            "apply" => &["--show-managed-fields", "--output=json"],
+            _ => &["--output=json"],
+        };
         words.into_iter().chain(last.iter().map(|word| (*word).to_owned())).collect()
     }
 }

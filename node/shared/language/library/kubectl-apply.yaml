@@ -33,14 +33,19 @@ spec:
             exit 127
           fi
           manifest=$(cat; echo .)
-          apply() { printf %s "$${manifest%.}" | kubectl --context="$CONTEXT" --namespace="$NAMESPACE" apply --filename=- --output="$FORMAT" "$@"; }
+          call() { printf %s "$${manifest%.}" | kubectl --context="$CONTEXT" --namespace="$NAMESPACE" "$@" --filename=-; }
           messages=$(mktemp) || exit
           trap 'rm -f "$messages"' EXIT
-          objects=$(apply 2>"$messages")
+          objects=$(call apply --output="$FORMAT" 2>"$messages")
           code=$?
-          # The annotation in which kubectl repeats an object may have 256 KiB. Without it, only the server knows which fields to remove.
-          if grep -q 'metadata.annotations: Too long\|is missing the kubectl.kubernetes.io/last-applied' "$messages"; then
-            objects=$(apply --server-side --force-conflicts 2>"$messages")
+          # The annotation in which kubectl repeats an object may have 256 KiB. The server applies a larger one, and then only the server
+          # knows which of its fields to remove.
+          operations='metadata.managedFields[?(@.manager=="kubectl")].operation'
+          if grep -q 'metadata.annotations: Too long' "$messages" || {
+            grep -q 'is missing the kubectl.kubernetes.io/last-applied' "$messages" &&
+              call get --output="jsonpath={.$operations}{.items[*].$operations}" | grep -q Apply
+          }; then
+            objects=$(call apply --output="$FORMAT" --server-side --force-conflicts 2>"$messages")
             code=$?
           fi
           sed 's/cannot use generate name with apply/&; use quorus\/kubectl with `action: create`/' "$messages" >&2
