@@ -58,6 +58,25 @@ mod spec_applying {
 
 mod spec_argo {
     use quorus_spec::argo::{Converted, Imported, Outcome, import};
+
+    #[test]
+    fn a_definition_is_converted_as_a_whole_or_refused_with_its_callers() {
+        let document = |kind: &str, name: &str, spec: &str| {
+            format!("---\n{{apiVersion: argoproj.io/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {spec}}}\n")
+        };
+        let sizes = |more: &str| {
+            let library =
+                document("WorkflowTemplate", "tools", &format!("{{templates: [{{name: good, container: {{image: i}}}}, {more}]}}"));
+            let caller = "{entrypoint: main, templates: [{name: main, steps: [[{name: a, templateRef: {name: tools, template: good}}]]}]}";
+            let size = |Imported { source: _, kind: _, name: _, outcome }| match outcome {
+                Outcome::Converted(Converted { definitions, profiles: _, notes: _ }) => definitions.len(),
+                Outcome::Refused(_) | Outcome::Other => 0,
+            };
+            import(&[("argo.yaml", &(library + &document("Workflow", "w", caller)))]).into_iter().map(size).collect::<Vec<_>>()
+        };
+        assert_eq!(sizes("{name: other, container: {image: j}}"), [2, 1]);
+        assert_eq!(sizes("{name: other, daemon: true, container: {image: j}}"), [0, 0]);
+    }
 }
 
 mod spec_comparison {
