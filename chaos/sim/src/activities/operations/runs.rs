@@ -43,10 +43,9 @@ const WORKFLOWS: [(&str, &str); 8] = [
     (
         "withdrawn",
         "sequential: true, defaults: {container: {image: bank, profiles: [all]}}, \
-         steps: [{id: book, workflow: {name: booked, compensate_child: true}}, \
-         {id: tries, retry: {max_attempts: 2}, group: {steps: [\
-          {id: confirm, task: {type: quorus.container}, with: {profiles: [own]}, retry: {max_attempts: 1}, \
-           errors: [{if: 'true', type: Refused}]}]}}]",
+         templates: {ask: {steps: [{id: confirm, task: {type: quorus.container}, with: {profiles: [own]}, retry: {max_attempts: 1}, \
+          errors: [{if: 'true', type: Refused}]}]}}, \
+         steps: [{id: book, workflow: {name: booked, compensate_child: true}}, {id: tries, retry: {max_attempts: 2}, use: ask}]",
     ),
     (
         "booked",
@@ -81,7 +80,7 @@ impl Activity for Runs {
             vec![
                 StepShape { compensated: true, ..step("book", "workflow", &[]) },
                 step("tries", "group", &["book"]),
-                StepShape { within: "tries".to_owned(), attempts_max: 1, ..step("confirm", "task", &[]) },
+                StepShape { within: "tries".to_owned(), attempts_max: 1, ..step("tries-confirm", "task", &[]) },
             ],
             vec![StepShape { compensated: true, ..step("seat", "task", &[]) }],
         ];
