@@ -133,3 +133,22 @@ spec:
           - {name: old, path: /old, git: {repo: SERVER/shop.git, revision: release}}
       container: {image: IMAGE, args: [sh, -c, 'test -d /latest/.git && echo "$(cat /latest/version), $(cat /old/version)" >/tmp/out']}
       outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}
+---
+# Outputs that only their owner can read.
+apiVersion: argoproj.io/v1alpha1
+kind: WorkflowTemplate
+metadata:
+  name: private
+  annotations:
+    expect: '{"output": {"out": "a key, its name"}}'
+spec:
+  entrypoint: main
+  templates:
+    - name: main
+      steps:
+        - [{name: make, template: make}]
+        - [{name: cat, templateRef: {name: tools, template: cat}, arguments: {artifacts: [{name: file, from: "{{steps.make.outputs.artifacts.keys}}"}]}}]
+      outputs: {parameters: [{name: out, valueFrom: {parameter: "{{steps.cat.outputs.parameters.out}}, {{steps.make.outputs.parameters.name}}"}}]}
+    - name: make
+      container: {image: IMAGE, command: [sh, -c, "umask 077; mkdir /tmp/keys; echo a key >/tmp/keys/one; echo its name >/tmp/name"]}
+      outputs: {artifacts: [{name: keys, path: /tmp/keys}], parameters: [{name: name, valueFrom: {path: /tmp/name}}]}

@@ -5,7 +5,7 @@ kind: WorkflowTemplate
 metadata:
   name: job
   annotations:
-    expect: '{"output": {"out": "1", "kind": "Job"}}'
+    expect: '{"output": {"out": "1", "kind": "Job", "absent": "null", "command": "[\"true\"]"}}'
 spec:
   entrypoint: main
   serviceAccountName: robot
@@ -23,7 +23,12 @@ spec:
           spec:
             backoffLimit: 0
             template: {spec: {restartPolicy: Never, containers: [{name: main, image: IMAGE, command: ["true"]}]}}
-      outputs: {parameters: [{name: out, valueFrom: {jsonPath: "{.status.succeeded}"}}, {name: kind, valueFrom: {jqFilter: .kind}}]}
+      outputs:
+        parameters:
+          - {name: out, valueFrom: {jsonPath: "{.status.succeeded}"}}
+          - {name: kind, valueFrom: {jqFilter: .kind}}
+          - {name: absent, valueFrom: {jqFilter: .status.failed}}
+          - {name: command, valueFrom: {jqFilter: ".spec.template.spec.containers[0].command"}}
 ---
 # A Job fails, and the retry creates a second one.
 apiVersion: argoproj.io/v1alpha1

@@ -32,6 +32,11 @@ def test_files_and_results_have_the_paths_that_an_image_expects(cluster, runtime
     cluster.start("missing", {"args": ["true"], "files": output})
     cluster.start("link", {"args": ["ln", "-s", "/proc/self/environ", "/out/a"], "files": output})
     cluster.start("failed", {"args": ["sh", "-c", "echo kept >/out/a; exit 3"], "files": output})
+    cluster.start("private", {"args": ["sh", "-c", "umask 077; echo key >/out/a"], "files": output})
+    if runtime.is_pods:
+        assert "give the pod one `runAsUser`" in cluster.failure("private")["message"]
+    else:
+        cluster.end("private", "succeeded")
     assert cluster.end("paths", "succeeded")["output"] == ["a\none\ntwo\n" * 2, "7", 3]
     assert "did not make /out/a" in cluster.failure("missing")["message"]
     # podman follows the link inside of the container, which has no processes any more.

@@ -22,7 +22,9 @@ const OPTIONAL: &str = "optional_";
 /// Folders that an image needs, so that they can't be replaced by empty ones.
 const OF_IMAGES: &str = "/ /app /bin /etc /home /lib /opt /root /sbin /usr /usr/bin /usr/lib /usr/local /usr/local/bin /var /var/lib";
 /// These programs need a file to belong to their user, and a mounted input does not.
-const NEED_OWNER: [&str; 3] = ["chmod", "chown", "git"];
+const NEED_OWNER: &str = "chmod chown git";
+/// A command with one of these words may make files that only its own user can read. The container that stores them has another user.
+const MAKE_PRIVATE: &str = "chmod umask mktemp mkstemp mkdtemp tempfile keygen openssl gpg kubeconfig KUBECONFIG";
 
 pub(in crate::argo) fn file_name(output: &At<'_>) -> String {
     format!("{}{}", if output.is_true("optional") { OPTIONAL } else { "" }, snake(&output.name()))
@@ -54,6 +56,12 @@ impl<'p> Places<'p> {
         !self.container.list("command").is_empty()
     }
 
+    /// True if the command or the script has one of these words.
+    fn mentions(&self, words: &str) -> bool {
+        let parts = ["command", "args", "source"].iter().flat_map(|key| self.container.list(key)).map(|part| part.text());
+        parts.into_iter().any(|part| part.split(|c: char| !c.is_alphanumeric()).any(|word| words.split(' ').any(|one| one == word)))
+    }
+
     fn volumes(&self) -> Vec<String> {
         self.container.list("volumeMounts").iter().filter_map(|mount| mount.get("mountPath")).map(|path| path.text()).collect()
     }
@@ -81,9 +89,7 @@ impl<'p> Places<'p> {
     /// The files that a step needs. `volumes` are those of the workflow.
     fn inputs(&mut self, template: &At<'_>, volumes: Option<&[At<'_>]>) -> Result<Map<String, Value>, Refusal> {
         let (mut files, outputs) = (Map::new(), template.list("outputs.artifacts").iter().map(file_name).collect::<Vec<_>>());
-        let parts =
-            ["command", "args", "source"].iter().flat_map(|key| self.container.list(key)).map(|part| part.text()).collect::<Vec<_>>();
-        let needs_owner = parts.iter().flat_map(|part| part.split(|c: char| !c.is_alphanumeric())).any(|word| NEED_OWNER.contains(&word));
+        let needs_owner = self.mentions(NEED_OWNER);
         for artifact in template.list("inputs.artifacts") {
             let Some(file) = self.scope.files.get(&artifact.name()) else { continue };
             let (mut name, at) = (snake(&artifact.name()), artifact.need("path")?);
@@ -145,7 +151,8 @@ impl<'p> Places<'p> {
         let mut in_use = self.volumes().into_iter().chain(self.container.get("workingDir").map(|folder| folder.text()));
         let has_own_tmp = path.starts_with("/tmp/") && !in_use.any(|folder| Path::new(&folder).starts_with("/tmp"));
         let is_in_input = self.mounted.iter().any(|input| Path::new(path).starts_with(input));
-        (!self.has_command() || has_own_tmp || is_in_input) && !self.volumes().iter().any(|folder| is_inside(folder, path))
+        let is_readable = (has_own_tmp || is_in_input) && !self.mentions(MAKE_PRIVATE);
+        (!self.has_command() || is_readable) && !self.volumes().iter().any(|folder| is_inside(folder, path))
     }
 
     /// The folder that the worker makes empty for an output. `None` if it is in a volume or in an input.
@@ -207,12 +214,13 @@ impl Converter<'_, '_> {
                 result.insert("path".to_owned(), path);
             } else {
                 let path = places.word(&path, &format!("result_{name}"));
-                places.around.after.push(format!("[ ! -e {path} ] || cp {path} \"$QUORUS_RESULTS/{name}\""));
+                places.around.after.push(format!("[ ! -e {path} ] || cat {path} >\"$QUORUS_RESULTS/{name}\""));
             }
             result.extend(from.get("default").map(|_| ("default".to_owned(), text_at(&from, "default").written())));
             outputs.insert(key, format!("steps.{id}.output.results.{name}"));
             results.insert(name, result.into());
         }
+        let mut is_copied = false;
         for artifact in template.list("outputs.artifacts") {
             artifact.allow("name path optional archive artifactGC globalName s3");
             self.leave_out(&artifact, if artifact.get("s3").is_some() { "artifactGC globalName" } else { "archive artifactGC globalName" });
@@ -221,6 +229,7 @@ impl Converter<'_, '_> {
                 places.paths.insert(name.clone(), path);
             } else {
                 let path = places.word(&path, &format!("out_{name}"));
+                is_copied = true;
                 let copy = format!("cp -RH {path} \"$QUORUS_OUT/{name}\"");
                 places.around.after.push(if is_optional { format!("[ ! -e {path} ] || {copy}") } else { copy });
             }
@@ -228,6 +237,12 @@ impl Converter<'_, '_> {
             let (file, name) = if is_optional { (format!("(has({file}) ? {file} : null)"), format!("{OPTIONAL}*")) } else { (file, name) };
             outputs.insert(format!("artifacts.{}", artifact.name()), file);
             made.extend((!made.contains(&name)).then_some(name));
+        }
+        if !made.is_empty() && places.mentions(MAKE_PRIVATE) {
+            self.note(template, "an artifact keeps only whether it is executable; if it must be private, give its readers a `mode`");
+        }
+        if is_copied {
+            places.around.after.push("chmod -R a+rX \"$QUORUS_OUT\"/* 2>/dev/null || :".to_owned());
         }
         let filled = |members: Vec<(&str, Value)>| -> Map<String, Value> {
             let is_empty = |value: &Value| *value == json!({}) || *value == json!([]);

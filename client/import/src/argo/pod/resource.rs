@@ -66,10 +66,17 @@ impl Converter<'_, '_> {
             };
             let (name, default) = (member_of(&key), from.get("default").map(|at| at.pass(scope.text(&at))).unwrap_or_default());
             values.insert(name.clone(), from.pass(json_path(&from, scope)).written());
+            let all = format!("steps.{id}.output.values");
+            let mut value = format!("{all}.{name}");
+            if is_jq(&from) {
+                // The second is how kubectl prints a null.
+                value = format!("({value} in ['', '=<no value>'] ? 'null' : {value}.substring(1).trim())");
+            }
             // Only `get` may return no object.
-            let (all, may_lack) = (format!("steps.{id}.output.values"), with["action"] == "get");
-            outputs
-                .insert(key, if may_lack { format!("{all}.?{name}.orValue({})", default.expression()) } else { format!("{all}.{name}") });
+            if with["action"] == "get" {
+                value = format!("(has({all}.{name}) ? {value} : {})", default.expression());
+            }
+            outputs.insert(key, value);
         }
         with.extend((!values.is_empty()).then(|| ("values".to_owned(), values.into())));
         self.pod_of_quorus(template, (json!({}), "kubectl"), scope, &mut with);
@@ -85,14 +92,18 @@ fn manifest_from(from: &At<'_>, scope: &Scope<'_>) -> Result<(String, Value), Re
     }
 }
 
-/// The JSONPath for an output. A filter of jq must be a path.
+fn is_jq(from: &At<'_>) -> bool {
+    from.get("jqFilter").is_some() && from.get("jsonPath").is_none()
+}
+
+/// The JSONPath for an output. A filter of jq must be a path. Its value comes after a `=`, so that a missing one differs from an empty one.
 fn json_path(from: &At<'_>, scope: &Scope<'_>) -> Result<Text, Refusal> {
     from.only("jsonPath jqFilter default")?;
-    let Some(filter) = from.get("jqFilter").filter(|_| from.get("jsonPath").is_none()) else { return scope.text(&from.need("jsonPath")?) };
+    let Some(filter) = from.get("jqFilter").filter(|_| is_jq(from)) else { return scope.text(&from.need("jsonPath")?) };
     match filter.text().trim() {
-        "." => Ok(Text::literal("{@}")),
+        "." => Ok(Text::literal("={@}")),
         path if path.starts_with('.') && !path.contains("[]") && path.chars().all(|c| c.is_ascii_alphanumeric() || "._[]".contains(c)) => {
-            Ok(Text::literal(format!("{{{path}}}")))
+            Ok(Text::literal(format!("{{range {path}}}={{@}}{{end}}")))
         }
         _ => Err(filter.refusal("only a filter that is a path can be converted", "use `jsonPath`, or read `object` in an expression")),
     }

@@ -15,11 +15,12 @@ pub(super) fn clone_of(git: &At<'_>, scope: &Scope<'_>) -> Result<Object, Refusa
     variable("REPOSITORY", &git.need("repo")?)?;
     let depth = git.get("depth").map(|depth| number(scope, &depth)).transpose()?.filter(|depth| *depth > 0);
     let depth = depth.map(|depth| format!(" --depth {depth}")).unwrap_or_default();
-    // Argo reads `branch` only with `singleBranch`.
+    object.notes.extend(git.get("insecureIgnoreHostKey").map(|_| "`insecureIgnoreHostKey` is left out: it counts only with a key for SSH"));
     let (branches, names) = if git.is_true("singleBranch") {
         variable("BRANCH", &git.need("branch")?)?;
         (r#"--single-branch --branch "$BRANCH""#, "$BRANCH")
     } else {
+        object.notes.extend(git.get("branch").map(|_| "`branch` is left out: Argo reads it only with `singleBranch`"));
         ("--no-single-branch", "*")
     };
     let mut lines =

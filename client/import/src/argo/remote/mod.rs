@@ -36,8 +36,8 @@ pub(super) struct Object {
     with: Map<String, Value>,
     /// The variables with the credentials, as parts of a profile.
     env: Vec<Value>,
-    /// True if it names a part of a place, which Argo ignores.
-    is_partial: bool,
+    /// What the definition has that is left out.
+    notes: Vec<&'static str>,
 }
 
 /// The place of an input artifact.
@@ -50,6 +50,7 @@ pub(super) fn file(artifact: &At<'_>, scope: &Scope<'_>) -> Result<Remote, Refus
     }
     let Some(s3) = artifact.get("s3") else { return address(artifact, scope).map(Remote::Address) };
     let mut object = object(&s3, scope)?;
+    object.notes.extend(s3.get("createBucketIfNotPresent").map(|_| "`createBucketIfNotPresent` is left out: an input must exist"));
     object.with.extend(is_packed(artifact)?.then(|| ("unpack".to_owned(), true.into())));
     object.with.extend(artifact.is_true("optional").then(|| ("optional".to_owned(), true.into())));
     Ok(Remote::S3(object))
@@ -86,7 +87,9 @@ fn object(s3: &At<'_>, scope: &Scope<'_>) -> Result<Object, Refusal> {
     object.with.insert("key".to_owned(), scope.text(&s3.need("key")?)?.written());
     // Without both, Argo takes all but the key from its default repository.
     let Some((bucket, endpoint)) = s3.get("bucket").zip(s3.get("endpoint")) else {
-        return Ok(Object { is_partial: s3.value.as_object().is_some_and(|fields| fields.len() > 1), ..object });
+        let partial = "an artifact in S3 lacks `bucket` or `endpoint`; as in Argo, all but its `key` is then left out";
+        object.notes.extend(s3.value.as_object().is_some_and(|fields| fields.len() > 1).then_some(partial));
+        return Ok(object);
     };
     object.with.insert("bucket".to_owned(), scope.text(&bucket)?.written());
     let mut url = Text::literal(if s3.is_true("insecure") { "http://" } else { "https://" });
@@ -110,7 +113,8 @@ impl Converter<'_, '_> {
             let id = scope.unit.new_id(&format!("download-{name}"));
             let file = if matches!(remote, Remote::Git(_)) { "files.file" } else { "file" };
             steps.push(match remote {
-                Remote::Git(Object { mut with, env, .. }) => {
+                Remote::Git(Object { mut with, env, notes }) => {
+                    notes.into_iter().for_each(|note| self.note(template, note));
                     self.pod_of_quorus(template, (json!({"env": env}), "git"), scope, &mut with);
                     json!({"id": id, "task": {"type": "quorus.container"}, "read_only": true, "with": with})
                 }
@@ -147,11 +151,9 @@ impl Converter<'_, '_> {
     }
 
     /// The parameters for a copy in a pod that has the account of the template.
-    fn in_pod(&mut self, template: &At<'_>, scope: &Scope<'_>, Object { mut with, env, is_partial }: Object) -> Map<String, Value> {
+    fn in_pod(&mut self, template: &At<'_>, scope: &Scope<'_>, Object { mut with, env, notes }: Object) -> Map<String, Value> {
         let mut container = json!({"env": env});
-        if is_partial {
-            self.note(template, "an artifact in S3 lacks `bucket` or `endpoint`; as in Argo, all but its `key` is then left out");
-        }
+        notes.into_iter().for_each(|note| self.note(template, note));
         if !with.contains_key("bucket") {
             self.needs.has_repository = true;
             let named = self.settings.as_ref().and_then(|settings| settings.get("artifactRepositoryRef"));

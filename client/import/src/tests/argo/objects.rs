@@ -65,3 +65,23 @@ fn each_default_repository_has_a_secret() {
     assert!(has_note(&converted(&workflow("", main)), "the Secret `artifact-repository` "));
     assert!(has_note(&converted(&workflow("artifactRepositoryRef: {key: cold}", main)), "the Secret `artifact-repository-cold` "));
 }
+
+#[test]
+fn a_field_of_an_artifact_that_has_no_effect_is_noted() {
+    for (place, field) in [
+        ("git: {repo: r, branch: b}", "branch"),
+        ("git: {repo: r, insecureIgnoreHostKey: true}", "insecureIgnoreHostKey"),
+        ("s3: {endpoint: e, bucket: b, key: k, createBucketIfNotPresent: {}}", "createBucketIfNotPresent"),
+    ] {
+        let main = format!("inputs: {{artifacts: [{{name: a, path: /a, {place}}}]}}, container: {{image: i}}");
+        assert!(has_note(&converted(&workflow("", &main)), &format!("`{field}` is left out")), "{field}");
+    }
+}
+
+#[test]
+fn a_filter_of_jq_gives_null_for_a_missing_member() {
+    let main = "resource: {action: get, flags: [job, a]}, outputs: {parameters: [{name: a, valueFrom: {jqFilter: .a, default: none}}]}";
+    let output = spec(&workflow("", main))["output"]["a"].take();
+    let read = |values: Value| evaluated(&output, &json!({"steps": {"main": {"output": {"values": values}}}}));
+    assert_eq!([json!({"a": "=b\n"}), json!({"a": "="}), json!({"a": ""}), json!({})].map(read), ["b", "", "null", "none"]);
+}

@@ -126,6 +126,18 @@ fn computed_paths_are_no_code_and_a_failure_keeps_the_files_that_exist() {
 }
 
 #[test]
+fn the_copy_of_a_private_output_can_be_read_by_all() {
+    let outputs = "outputs: {artifacts: [{name: keys, path: keys}], parameters: [{name: id, valueFrom: {path: keys/a}}]}";
+    let text = workflow("", &format!("{outputs}, container: {{image: i, command: [sh, -c, 'umask 077; mkdir keys; echo a >keys/a']}}"));
+    let modes = execute(&spec(&text)["steps"][0]["with"], &json!({}), "find out ! -perm -004; cat out/id out/keys/a");
+    assert_eq!(modes, (Some(0), "a\na\n".to_owned()));
+    assert!(has_note(&converted(&text), "give its readers a `mode`"));
+    let in_tmp =
+        |script: &str| steps(&format!("{}, container: {{image: i, command: [{script}]}}", outputs.replace("path: ", "path: /tmp/")));
+    assert_eq!(["date", "ssh-keygen"].map(|script| in_tmp(script)[0]["with"]["files"].get("paths").is_some()), [true, false]);
+}
+
+#[test]
 fn a_shell_puts_the_name_of_the_pod_and_the_retry_into_a_command() {
     let container = r#"{image: i, env: [{name: A, value: "it's {{retries}}"}], command: [sh, -c, 'echo "$A" $0 $#', '{{pod.name}}', '']}"#;
     let text = workflow("", &format!("retryStrategy: {{limit: 3}}, container: {container}"));

@@ -78,7 +78,7 @@ fn the_worker_gives_files_their_paths_unless_that_would_differ_from_argo() {
     assert_eq!(paths("args: [go]", "/src", "/out/report"), json!({"a_in": "/src", "a": "/out/report"}));
     assert_eq!(paths("command: [go]", "/src", "/src/bin"), json!({"a_in": "/src", "a": "/src/bin"}));
     assert_eq!(paths("command: [go]", "/src", "/out/report"), json!({"a_in": "/src"}), "the image may have something in /out");
-    assert_eq!(paths("command: [sh, -c, 'chmod +x /run']", "/run", "/tmp/b"), json!({"a": "/tmp/b"}));
+    assert_eq!(paths("command: [git, log]", "/src", "/tmp/b"), json!({"a": "/tmp/b"}));
     assert_eq!(paths("command: [go], volumeMounts: [{name: d, mountPath: /tmp}]", "/tmp/a", "/tmp/b"), Value::Null);
     assert!(has_note(&converted(&text("args: [go]", "/src", "/out/report")), "/out begins empty"));
     assert_eq!(paths("command: [go]", "/tmp/work/a", "/tmp/work"), json!({"a": "/tmp/work"}), "an output has no mount inside of it");
