@@ -96,7 +96,8 @@ impl<'d> Converter<'_, 'd> {
     pub(super) fn call(&mut self, template: &At<'d>, caller: &At<'d>, scope: &Scope<'_>, name: &str) -> Result<Body, Refusal> {
         // A template that is a single step and has a single caller is easier to read in that place.
         let is_local = !template.document.is_library() && is_single(template) && template.calls() <= 1;
-        if caller.get("inline").is_some() && scope.item.is_some() && steps_of(template).iter().any(is_loop) {
+        // The inner `item` would hide the outer one, which its inputs may read.
+        if caller.get("inline").is_some() && scope.is_in_loop && steps_of(template).iter().any(is_loop) {
             return Err(template.refusal("an `inline` template in a loop can't have a loop of its own", "give it a name in `templates`"));
         }
         if is_local || caller.get("inline").is_some() {

@@ -45,6 +45,6 @@ async fn files_and_folders_come_back_from_s3_as_they_were_written() {
     // `a` begins a key, but is no folder.
     site.fails("s3-get", &with(&place, &json!({"key": "a"})), "ObjectMissing").await;
     assert_eq!(site.output("s3-get", &with(&place, &json!({"key": "a", "optional": true}))).await, json!({"file": null}));
-    site.fails("s3-get", &with(&place, &json!({"key": "a b/0", "optional": true, "secret_access_key": SECRET})), "403").await;
+    site.fails("s3-get", &with(&place, &json!({"key": "a b/0", "optional": true, "secret_access_key": SECRET})), "; check the keys").await;
     site.fails("s3-get", &with(&place, &json!({"key": "a", "bucket": "s3://backups"})), "is no name of a bucket").await;
 }

@@ -183,3 +183,12 @@ fn no_two_shared_templates_have_the_same_name() {
     assert!(has_note(&result, "Argo finds only the first"));
     assert_eq!(obstacles(&library("A-b")), ["two templates would have the name `t.a-b`"]);
 }
+
+#[test]
+fn a_loop_in_an_inline_template_in_a_loop_is_refused_at_any_depth() {
+    let mut inline = "inline: {steps: [[{name: inner, template: say, withItems: [1, 2]}]]}".to_owned();
+    for _ in 0..2 {
+        assert_refused(&workflow("", &format!("steps: [[{{name: outer, withItems: [a, b], {inline}}}]]")), "a loop of its own");
+        inline = format!("inline: {{steps: [[{{name: between, {inline}}}]]}}");
+    }
+}
