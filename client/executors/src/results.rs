@@ -132,7 +132,9 @@ pub(super) fn read(paths: &BTreeMap<String, PathBuf>, links: Links) -> Contents 
     let mut room = RESULTS_BYTES_MAX;
     let mut one = |path: &Path| {
         let unreadable = |error: io::Error| match error.kind() {
-            io::ErrorKind::PermissionDenied => format!("can't be read: {error}. Let all users read it, as with `chmod a+r`"),
+            io::ErrorKind::PermissionDenied => {
+                format!("can't be read: {error}. Let all users read it, as with `chmod a+r`, or give a pod one `runAsUser`")
+            }
             _ => format!("can't be read: {error}"),
         };
         let not_plain = || "must be a plain file, and no folder or link".to_owned();

@@ -114,13 +114,13 @@ spec:
       container: {image: IMAGE, args: [cp, /etc/app/settings, /tmp/out]}
       outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}
 ---
-# Repositories, with a login and with a branch as the revision.
+# Repositories: with a login, with a branch as the revision, and with a tag outside of the only branch.
 apiVersion: argoproj.io/v1alpha1
 kind: WorkflowTemplate
 metadata:
   name: repository
   annotations:
-    expect: '{"output": {"out": "second, first"}}'
+    expect: '{"output": {"out": "second, first, tagged"}}'
 spec:
   entrypoint: main
   templates:
@@ -131,10 +131,11 @@ spec:
             path: /latest
             git: {repo: SERVER/private/shop.git, usernameSecret: {name: git, key: user}, passwordSecret: {name: git, key: password}}
           - {name: old, path: /old, git: {repo: SERVER/shop.git, revision: release}}
-      container: {image: IMAGE, args: [sh, -c, 'test -d /latest/.git && echo "$(cat /latest/version), $(cat /old/version)" >/tmp/out']}
+          - {name: tag, path: /tag, git: {repo: SERVER/shop.git, singleBranch: true, branch: release, revision: v1}}
+      container: {image: IMAGE, args: [sh, -c, 'test -d /latest/.git && echo "$(cat /latest/version), $(cat /old/version), $(cat /tag/version)" >/tmp/out']}
       outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}
 ---
-# Outputs that only their owner can read.
+# Outputs that only their owner can read, and one that is a link.
 apiVersion: argoproj.io/v1alpha1
 kind: WorkflowTemplate
 metadata:
@@ -150,5 +151,5 @@ spec:
         - [{name: cat, templateRef: {name: tools, template: cat}, arguments: {artifacts: [{name: file, from: "{{steps.make.outputs.artifacts.keys}}"}]}}]
       outputs: {parameters: [{name: out, valueFrom: {parameter: "{{steps.cat.outputs.parameters.out}}, {{steps.make.outputs.parameters.name}}"}}]}
     - name: make
-      container: {image: IMAGE, command: [sh, -c, "umask 077; mkdir /tmp/keys; echo a key >/tmp/keys/one; echo its name >/tmp/name"]}
+      container: {image: IMAGE, command: [sh, -c, "umask 077; mkdir /tmp/keys; echo a key >/tmp/keys/one; echo its name >/tmp/real; ln -s real /tmp/name"]}
       outputs: {artifacts: [{name: keys, path: /tmp/keys}], parameters: [{name: name, valueFrom: {path: /tmp/name}}]}

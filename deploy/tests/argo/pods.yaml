@@ -154,16 +154,18 @@ kind: Workflow
 metadata:
   name: variables
   annotations:
-    expect: '{"output": {"out": "boxes db://boxes@north $(OTHER)"}, "input": {"shop": "north"}}'
+    expect: '{"output": {"out": "boxes db://boxes@north/$(UNIT) $(OTHER) boxes in boxes"}, "input": {"shop": "north"}}'
 spec:
   entrypoint: main
+  arguments: {parameters: [{name: more, value: in $(UNIT)}]}
   templates:
     - name: main
       container:
         image: IMAGE
-        args: [sh, -c, 'echo "$0 $URL $1" >/tmp/out', $(UNIT), $(OTHER)]
+        args: [sh, -c, 'echo "$0 $URL $*" >/tmp/out', $(UNIT), $(OTHER), $(unit), "{{workflow.parameters.more}}"]
+        envFrom: [{secretRef: {name: units}}]
         terminationMessagePolicy: FallbackToLogsOnError
         env:
           - {name: UNIT, valueFrom: {secretKeyRef: {name: units, key: unit}}}
-          - {name: URL, value: "db://$(UNIT)@{{workflow.parameters.shop}}"}
+          - {name: URL, value: "db://$(UNIT)@{{workflow.parameters.shop}}/$$(UNIT)"}
       outputs: {parameters: [{name: out, valueFrom: {path: /tmp/out}}]}

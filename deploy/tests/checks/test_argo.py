@@ -27,7 +27,7 @@ http.server.ThreadingHTTPServer((sys.argv[1], int(sys.argv[2])), Files).serve_fo
 """
 REPOSITORY = """git init -q --initial-branch=main work; cd work
 commit() { echo $1 >version; git add version; git -c user.name=a -c user.email=a@example.org commit -qm $1; }
-commit first; git branch release; commit second
+commit first; git branch release; commit tagged; git tag v1; commit second
 git clone -q --bare . ../shop.git; git -C ../shop.git update-server-info"""
 
 

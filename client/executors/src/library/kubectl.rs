@@ -99,15 +99,28 @@ pub(super) async fn run(Parameters { context, until, fail_if, values, work }: Pa
     write_object(objects.first())?;
     let is_last = matches!(work, Work::Wait { .. }) || (until.is_empty() && fail_if.is_empty());
     for (name, path) in values.iter().filter(|_| is_last) {
-        let Some(first) = references.first() else { break };
-        found.insert(name, kubectl(&context, &first.get(&format!("jsonpath={path}"))).await?);
+        let Some((first, object)) = references.first().zip(objects.first()) else { break };
+        let value = match path.strip_prefix('#') {
+            Some(pointer) => text_at(object, pointer),
+            None => kubectl(&context, &first.get(&format!("jsonpath={path}"))).await?,
+        };
+        found.insert(name, value);
     }
     write_result("values", &json!(found).to_string())
+}
+
+/// The part of an object at a JSON Pointer: a text without the spaces around it, and any other value as JSON.
+fn text_at(object: &Value, pointer: &str) -> String {
+    let value = object.pointer(pointer).unwrap_or(&Value::Null);
+    value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned())
 }
 
 /// Lets kubectl parse each JSONPath. This command asks no server.
 async fn check_paths(values: &BTreeMap<String, String>) -> Result<(), Failure> {
     for (name, path) in values {
+        if path.strip_prefix('#').is_some_and(|pointer| !pointer.is_empty() && !pointer.starts_with('/')) {
+            return Err(Failure(Cause::Invalid, format!("`values.{name}`: a JSON Pointer begins with `#/`")));
+        }
         match kubectl("", &["config".to_owned(), "view".to_owned(), format!("--output=jsonpath={path}")]).await {
             Err(Failure(_, why)) if why.contains("error parsing jsonpath") => {
                 return Err(Failure(Cause::Invalid, format!("`values.{name}`: {why}")));
@@ -349,6 +362,13 @@ mod tests {
         }
         assert!(matches!(conditions.judge(&json!({"status": {"failed": "3"}})), Err(Failure(Cause::Invalid, _))), "a text is no number");
         assert!(matches!(Conditions::new("state.phase == 'Done'", ""), Err(Failure(Cause::Invalid, _))));
+    }
+
+    #[test]
+    fn a_pointer_gives_a_text_as_it_is_and_the_rest_as_json() {
+        let object = json!({"a/b": "one\n", "empty": "", "list": [{"c": 1}]});
+        let found = ["/a~1b", "/empty", "/list/0", "/list/1", "/other/c"].map(|pointer| text_at(&object, pointer));
+        assert_eq!(found, ["one", "", r#"{"c":1}"#, "null", "null"]);
     }
 
     #[test]

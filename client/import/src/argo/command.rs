@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use quorus_language::TEXT_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::{
     Refusal,
+    container::variables::{Expanded, Variables, only_in_pod},
     document::At,
     scope::Scope,
     template::Converter,
@@ -89,18 +89,25 @@ impl Converter<'_, '_> {
     /// Adds `command` and `args` to a `with`, and `env` for the source of a script that is none of a shell.
     pub(super) fn command(
         &mut self,
-        container: &At<'_>,
+        (container, mut variables): (&At<'_>, Variables),
         scope: &Scope<'_>,
         around: &Around,
         with: &mut Map<String, Value>,
     ) -> Result<(), Refusal> {
-        let mut left = BTreeSet::new();
-        let mut list =
-            |key| container.list(key).iter().map(|part| expanded(part, container, scope, &mut left)).collect::<Result<Vec<_>, _>>();
-        let (mut command, arguments) = (list("command")?, list("args")?);
+        let mut list = |key| container.list(key).iter().map(|part| variables.expand(part, scope)).collect::<Result<Vec<_>, _>>();
+        let parts = [list("command")?, list("args")?];
+        let mut left: BTreeSet<String> = parts.iter().flatten().flat_map(Expanded::names).collect();
+        // Argo pastes a value before Kubernetes reads the command.
+        if parts.iter().flatten().any(Expanded::is_computed) {
+            left.extend(self.definitions.variables_in_values(container.document).filter(|name| variables.may_have(name)).cloned());
+        }
+        if let Some(name) = left.iter().find(|name| parts.iter().flatten().any(|part| part.spells(name))) {
+            return Err(container.refusal(format!("a command can't have both `$({name})` and `$$({name})`"), "put one of them into `env`"));
+        }
+        let [mut command, arguments] = parts.map(|list| list.iter().map(Expanded::for_step).collect::<Vec<_>>());
         if let Some(name) = left.first() {
             if container.get("source").is_some() || !around.exports.is_empty() || command.iter().chain(&arguments).any(Text::needs_shell) {
-                return Err(container.refusal(format!("`$({name})` has a value only in the pod"), "let a shell read it, as `$NAME`"));
+                return Err(only_in_pod(container, name));
             }
             with.insert("expand".to_owned(), json!(left));
         }
@@ -242,18 +249,18 @@ fn has_pasted_code(command: &[Text]) -> bool {
     false
 }
 
-/// True if some parameter in a definition has a value with syntax of the shell.
-pub(super) fn has_syntax(value: &Value) -> bool {
-    let is_syntax = |value: &Value| value.as_str().is_some_and(|text| !text.starts_with("{{") && text.contains(|c| SYNTAX.contains(c)));
+/// The values of all parameters and items in a definition that have syntax of the shell.
+pub(super) fn with_syntax(value: &Value) -> Vec<&str> {
     match value {
         Value::Object(members) => {
             let parameters = members.get("parameters").and_then(Value::as_array).into_iter().flatten();
             let items = members.get("withItems").and_then(Value::as_array).into_iter().flatten();
-            let mut values = parameters.flat_map(|parameter| [&parameter["value"], &parameter["default"]]).chain(items);
-            values.any(is_syntax) || members.values().any(has_syntax)
+            let values = parameters.flat_map(|parameter| [&parameter["value"], &parameter["default"]]).chain(items);
+            let own = values.filter_map(Value::as_str).filter(|text| !text.starts_with("{{") && text.contains(|c| SYNTAX.contains(c)));
+            own.chain(members.values().flat_map(with_syntax)).collect()
         }
-        Value::Array(elements) => elements.iter().any(has_syntax),
-        _ => false,
+        Value::Array(elements) => elements.iter().flat_map(with_syntax).collect(),
+        _ => Vec::new(),
     }
 }
 
@@ -264,41 +271,4 @@ fn inline_option(program: &str) -> Option<&'static str> {
         "node" | "ruby" | "perl" => Some("-e"),
         _ => None,
     }
-}
-
-/// A part of a command or the value of a variable, after Kubernetes has replaced each `$(NAME)` of the container's `env` and each `$$`.
-/// The variables that have a value only in the pod stay, and are added to `left`.
-pub(super) fn expanded(at: &At<'_>, container: &At<'_>, scope: &Scope<'_>, left: &mut BTreeSet<String>) -> Result<Text, Refusal> {
-    let source = at.text();
-    if !source.contains("$(") {
-        return scope.text_of(&source.replace("$$", "$"), at);
-    }
-    let mut parts = Vec::new();
-    for part in source.split("$$") {
-        let mut part = part.to_owned();
-        for variable in container.list("env").iter().rev() {
-            let reference = format!("$({})", variable.name());
-            if part.contains(&reference) && !at.path.starts_with(&variable.path) {
-                let hint = "read the variable in a script of the shell, as `$NAME`";
-                if variable.get("valueFrom").is_some() {
-                    left.insert(variable.name());
-                    continue;
-                }
-                let Some(value) = variable.get("value") else {
-                    part = part.replace(&reference, "");
-                    continue;
-                };
-                if part.matches(&reference).count() * value.text().len() + part.len() > TEXT_BYTES_MAX {
-                    return Err(at.refusal(format!("with its variables, this text has more than {TEXT_BYTES_MAX} bytes"), hint));
-                }
-                part = part.replace(&reference, &value.text());
-            }
-        }
-        // Kubernetes leaves such a text as it is if `envFrom` has no such variable.
-        let names = part.split("$(").skip(1).filter_map(|rest| rest.split_once(')')).map(|(name, _)| name);
-        let is_variable = |name: &&str| name.starts_with(char::is_uppercase) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        left.extend(names.filter(is_variable).filter(|_| container.get("envFrom").is_some()).map(str::to_owned));
-        parts.push(part);
-    }
-    scope.text_of(&parts.join("$"), at)
 }

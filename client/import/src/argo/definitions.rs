@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     Refusal, command,
+    container::variables::referenced,
     document::{At, CLUSTER_KIND, Document, steps_of},
     inputs::Interface,
     template::Shared,
@@ -32,6 +33,8 @@ pub(super) struct Definitions<'d> {
     with_result: BTreeSet<Key>,
     /// The positions of the documents whose scripts may get a value with syntax of the shell.
     with_syntax: BTreeSet<usize>,
+    /// The name of each `$(NAME)` in these values.
+    in_values: BTreeSet<String>,
     /// The definitions that have a lock for their whole workflow, by its namespace and name.
     lock_holders: BTreeMap<(&'d str, String), Vec<&'d Document>>,
     /// The templates of libraries that were converted. `None` while one is being converted.
@@ -96,7 +99,9 @@ impl<'d> Definitions<'d> {
         let calls: Vec<(&Document, &Document)> =
             workflows.iter().flat_map(|caller| definitions.libraries_of(caller).into_iter().map(|library| (*caller, library))).collect();
         infer_namespaces(&calls);
-        let with_syntax = workflows.iter().filter(|document| command::has_syntax(document.root().value));
+        let values = |document: &'d Document| command::with_syntax(document.root().value);
+        definitions.in_values = workflows.iter().flat_map(|document| values(document)).flat_map(referenced).map(str::to_owned).collect();
+        let with_syntax = workflows.iter().filter(|document| !values(document).is_empty());
         let edges = calls.iter().map(|(caller, library)| (caller.position, library.position));
         definitions.with_syntax = reachable(with_syntax.map(|document| document.position).collect(), &neighbours(edges));
         // Others refer to a WorkflowTemplate by its name, so it keeps that name.
@@ -152,6 +157,11 @@ impl<'d> Definitions<'d> {
     /// True if a parameter of the document, or of one that calls it, has a value with syntax of the shell.
     pub(super) fn gets_syntax(&self, document: &Document) -> bool {
         self.with_syntax.contains(&document.position)
+    }
+
+    /// The names that a value for the document may have as `$(NAME)`.
+    pub(super) fn variables_in_values(&self, document: &Document) -> impl Iterator<Item = &String> {
+        self.gets_syntax(document).then_some(&self.in_values).into_iter().flatten()
     }
 
     /// The document with a kind and a name that `reader` means. One without a namespace may be in any.

@@ -15,7 +15,7 @@ use super::{
     document::{At, CLUSTER_KIND, Document},
     obstacles::{needs_workflow, unless_copied},
     pod, recursion, remote,
-    scope::{File, MOUNT, Outputs, POD_NAME, POD_NAME_MEMBER, Scope, Unit, global_parameter},
+    scope::{CALL, File, MOUNT, Outputs, POD_NAME, POD_NAME_MEMBER, Scope, Unit, global_parameter},
     settings::Settings,
     text::{Text, embedded, kebab, snake},
 };
@@ -212,6 +212,10 @@ impl<'c, 'd> Converter<'c, 'd> {
         if self.recursive.contains_key(&name) {
             let given = self.child_signature(template, name.clone())?.globals;
             if let Some(global) = signature.globals.difference(&given).next() {
+                if global == CALL {
+                    let message = "in a recursion, only the command and the `env` of a container can have `{{pod.name}}`";
+                    return Err(template.refusal(message, "make a name from a parameter that differs on each level"));
+                }
                 return Err(template.refusal(format!("a recursion can't read `{{{{{global}}}}}`"), "pass it as a parameter"));
             }
         }

@@ -19,7 +19,7 @@ spec:
       until: {type: string, default: "", description: "a condition that each object must meet, such as status.succeeded > 0"}
       fail_if: {type: string, default: "", description: a condition that ends the wait with a failure}
       within: {type: string, default: 1h, description: how long the wait may take}
-      values: {type: object, additionalProperties: {type: string}, default: {}, description: "JSONPaths of kubectl by name, read at the end"}
+      values: {type: object, additionalProperties: {type: string}, default: {}, description: "JSONPaths of kubectl or JSON Pointers by name, read at the end"}
       image: {type: string, default: "", description: "an image of Quorus, to run in a pod or a container; default: a worker for commands"}
       profiles: {type: array, default: [], description: the profiles of that pod or container}
   steps:

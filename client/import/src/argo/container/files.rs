@@ -25,6 +25,8 @@ const OF_IMAGES: &str = "/ /app /bin /etc /home /lib /opt /root /sbin /usr /usr/
 const NEED_OWNER: &str = "chmod chown git";
 /// A command with one of these words may make files that only its own user can read. The container that stores them has another user.
 const MAKE_PRIVATE: &str = "chmod umask mktemp mkstemp mkdtemp tempfile keygen openssl gpg kubeconfig KUBECONFIG";
+/// One with these may make links, which that container does not follow.
+const MAKE_LINKS: &str = "ln symlink";
 
 pub(in crate::argo) fn file_name(output: &At<'_>) -> String {
     format!("{}{}", if output.is_true("optional") { OPTIONAL } else { "" }, snake(&output.name()))
@@ -151,7 +153,7 @@ impl<'p> Places<'p> {
         let mut in_use = self.volumes().into_iter().chain(self.container.get("workingDir").map(|folder| folder.text()));
         let has_own_tmp = path.starts_with("/tmp/") && !in_use.any(|folder| Path::new(&folder).starts_with("/tmp"));
         let is_in_input = self.mounted.iter().any(|input| Path::new(path).starts_with(input));
-        let is_readable = (has_own_tmp || is_in_input) && !self.mentions(MAKE_PRIVATE);
+        let is_readable = (has_own_tmp || is_in_input) && !self.mentions(MAKE_PRIVATE) && !self.mentions(MAKE_LINKS);
         (!self.has_command() || is_readable) && !self.volumes().iter().any(|folder| is_inside(folder, path))
     }
 

@@ -2,16 +2,18 @@
 
 mod files;
 mod set;
-
-use std::collections::BTreeSet;
+pub(super) mod variables;
 
 use serde_json::{Map, Value, json};
 
-use self::files::Places;
 pub(super) use self::files::file_name;
+use self::{
+    files::Places,
+    variables::{Variables, only_in_pod},
+};
 use super::{
     Refusal,
-    command::{Around, expanded},
+    command::Around,
     document::At,
     obstacles::unless_copied,
     pod,
@@ -46,15 +48,19 @@ impl Converter<'_, '_> {
         let mut of_profile = Vec::new();
         in_pod.of_pod =
             &OF_POD[usize::from(scope.values.contains_key(POD_NAME))..if template.get("retryStrategy").is_some() { 2 } else { 1 }];
-        for variable in container.list("env").iter().filter(|variable| variable.get("valueFrom").is_none()) {
-            variable.allow("name value");
-            let mut left = BTreeSet::new();
-            let value = variable.get("value").map(|value| value.pass(expanded(&value, &container, &in_pod, &mut left))).unwrap_or_default();
-            if let Some(name) = left.first() {
+        let mut variables = Variables::new(&container);
+        for variable in container.list("env") {
+            let pasted = self.definitions.variables_in_values(container.document).find(|name| variables.may_have(name));
+            let Some(expanded) = variable.pass(variables.define(&variable, &in_pod)) else { continue };
+            if let Some(name) = pasted.filter(|_| expanded.is_computed()) {
+                self.note(&variable, format!("a `$({name})` in a parameter stays a text in this variable, unlike in Argo"));
+            }
+            let value = expanded.for_step();
+            if let Some(name) = expanded.names().first() {
                 if value.needs_shell() {
-                    variable.refuse(format!("`$({name})` has a value only in the pod"), "let a shell read it, as `$NAME`");
+                    container.document.obstacles.add(only_in_pod(&variable, name));
                 }
-                of_profile.push(json!({"name": variable.name(), "value": pod::marked(&value)}));
+                of_profile.push(json!({"name": variable.name(), "value": pod::marked(&expanded.for_profile())}));
             } else if value.needs_shell() {
                 around.exports.push((variable.name(), value));
             } else {
@@ -86,7 +92,7 @@ impl Converter<'_, '_> {
         let image = container.need("image").map_err(|missing| unless_copied(&missing)).and_then(|image| scope.text(&image));
         let mut with = Map::from_iter([("image".to_owned(), container.pass(image).written())]);
         let has_defaults = self.document.spec().is_ok_and(|spec| spec.get("templateDefaults").is_some());
-        let command = self.command(&container, &in_pod, &around, &mut with);
+        let command = self.command((&container, variables), &in_pod, &around, &mut with);
         container.pass(command.map_err(|refusal| if has_defaults { unless_copied(&refusal) } else { refusal }));
         if let Some(more) = with.shift_remove("env").and_then(|env| env.as_object().cloned()) {
             rest.entry("env").or_insert_with(|| json!({})).as_object_mut().into_iter().for_each(|env| env.extend(more.clone()));

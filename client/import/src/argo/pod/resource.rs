@@ -27,6 +27,10 @@ impl Converter<'_, '_> {
         let resource = template.need("resource")?;
         resource.allow("action manifest manifestFrom flags mergeStrategy successCondition failureCondition setOwnerReference");
         self.leave_out(&resource, if resource.is_true("setOwnerReference") { "setOwnerReference" } else { "" });
+        let of_result = [resource.get("successCondition"), resource.get("failureCondition"), template.list("outputs.parameters").pop()];
+        for at in of_result.into_iter().flatten().filter(|at| resource.value["action"] == "delete" && at.value != "") {
+            at.refuse("`delete` has no conditions and no outputs, also in Argo", "remove this");
+        }
         let written = |at: &At<'_>| at.pass(scope.text(at)).written();
         let mut with = Map::from_iter([("action".to_owned(), written(&resource.need("action")?))]);
         with.extend(resource.get("flags").map(|flags| ("arguments".to_owned(), flags.elements().iter().map(written).collect())));
@@ -65,17 +69,13 @@ impl Converter<'_, '_> {
                 continue;
             };
             let (name, default) = (member_of(&key), from.get("default").map(|at| at.pass(scope.text(&at))).unwrap_or_default());
-            values.insert(name.clone(), from.pass(json_path(&from, scope)).written());
+            values.insert(name.clone(), from.pass(selector(&from, scope)).written());
             let all = format!("steps.{id}.output.values");
-            let mut value = format!("{all}.{name}");
-            if is_jq(&from) {
-                // The second is how kubectl prints a null.
-                value = format!("({value} in ['', '=<no value>'] ? 'null' : {value}.substring(1).trim())");
-            }
             // Only `get` may return no object.
-            if with["action"] == "get" {
-                value = format!("(has({all}.{name}) ? {value} : {})", default.expression());
-            }
+            let value = match with["action"] == "get" {
+                true => format!("(has({all}.{name}) ? {all}.{name} : {})", default.expression()),
+                false => format!("{all}.{name}"),
+            };
             outputs.insert(key, value);
         }
         with.extend((!values.is_empty()).then(|| ("values".to_owned(), values.into())));
@@ -92,21 +92,41 @@ fn manifest_from(from: &At<'_>, scope: &Scope<'_>) -> Result<(String, Value), Re
     }
 }
 
-fn is_jq(from: &At<'_>) -> bool {
-    from.get("jqFilter").is_some() && from.get("jsonPath").is_none()
+/// What selects an output in an object: a JSONPath, or a JSON Pointer for a filter of jq.
+fn selector(from: &At<'_>, scope: &Scope<'_>) -> Result<Text, Refusal> {
+    from.only("jsonPath jqFilter default")?;
+    let filter = from.get("jqFilter").filter(|_| from.get("jsonPath").is_none());
+    let at = filter.clone().map_or_else(|| from.need("jsonPath"), Ok)?;
+    if at.text().trim_start_matches(['{', '$', ' ']).trim_start_matches("range ").starts_with(".items") {
+        return Err(at.refusal("an output is read from one object, also in Argo", "leave out `.items`, to read the first one"));
+    }
+    let Some(filter) = filter else { return scope.text(&at) };
+    let hint = "use `jsonPath`, or read `object` in an expression";
+    pointer(filter.text().trim()).map(Text::literal).ok_or_else(|| filter.refusal("only a filter that is a path can be converted", hint))
 }
 
-/// The JSONPath for an output. A filter of jq must be a path. Its value comes after a `=`, so that a missing one differs from an empty one.
-fn json_path(from: &At<'_>, scope: &Scope<'_>) -> Result<Text, Refusal> {
-    from.only("jsonPath jqFilter default")?;
-    let Some(filter) = from.get("jqFilter").filter(|_| is_jq(from)) else { return scope.text(&from.need("jsonPath")?) };
-    match filter.text().trim() {
-        "." => Ok(Text::literal("={@}")),
-        path if path.starts_with('.') && !path.contains("[]") && path.chars().all(|c| c.is_ascii_alphanumeric() || "._[]".contains(c)) => {
-            Ok(Text::literal(format!("{{range {path}}}={{@}}{{end}}")))
+/// A path of jq, such as `.spec.ports[0]` or `.data["a.b"]`, as a JSON Pointer after a `#`.
+fn pointer(filter: &str) -> Option<String> {
+    let (mut pointer, mut rest) = ("#".to_owned(), if filter == "." { "" } else { filter.starts_with('.').then_some(filter)? });
+    while !rest.is_empty() {
+        let part = rest.strip_prefix('.').unwrap_or(rest);
+        let (key, behind) = if let Some(inner) = part.strip_prefix("[\"") {
+            inner.split_once("\"]")?
+        } else if let Some(inner) = part.strip_prefix('"') {
+            inner.split_once('"')?
+        } else if let Some(inner) = part.strip_prefix('[') {
+            inner.split_once(']').filter(|(index, _)| index.parse::<u32>().is_ok())?
+        } else {
+            let end = part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len());
+            Some(part.split_at(end)).filter(|(key, _)| !key.is_empty())?
+        };
+        if key.contains(['\\', '"', '{']) {
+            return None;
         }
-        _ => Err(filter.refusal("only a filter that is a path can be converted", "use `jsonPath`, or read `object` in an expression")),
+        pointer.extend(["/", &key.replace('~', "~0").replace('/', "~1")]);
+        rest = behind;
     }
+    Some(pointer)
 }
 
 /// A condition of Argo in CEL. It is written like a selector of labels, and its keys are paths.

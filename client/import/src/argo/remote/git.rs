@@ -25,6 +25,8 @@ pub(super) fn clone_of(git: &At<'_>, scope: &Scope<'_>) -> Result<Object, Refusa
     };
     let mut lines =
         vec![format!(r#"git clone --quiet{depth} {branches} -- "$REPOSITORY" "$QUORUS_OUT/file""#), r#"cd "$QUORUS_OUT/file""#.to_owned()];
+    // Argo also fetches the tags of other branches.
+    lines.extend(git.is_true("singleBranch").then(|| format!("git fetch --quiet --tags{depth} origin")));
     for (number, refs) in git.list("fetch").iter().enumerate() {
         variable(&format!("FETCH_{number}"), refs)?;
         lines.push(format!(r#"git fetch --quiet --update-head-ok{depth} -- origin "$FETCH_{number}""#));

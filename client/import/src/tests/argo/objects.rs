@@ -79,9 +79,18 @@ fn a_field_of_an_artifact_that_has_no_effect_is_noted() {
 }
 
 #[test]
-fn a_filter_of_jq_gives_null_for_a_missing_member() {
-    let main = "resource: {action: get, flags: [job, a]}, outputs: {parameters: [{name: a, valueFrom: {jqFilter: .a, default: none}}]}";
-    let output = spec(&workflow("", main))["output"]["a"].take();
-    let read = |values: Value| evaluated(&output, &json!({"steps": {"main": {"output": {"values": values}}}}));
-    assert_eq!([json!({"a": "=b\n"}), json!({"a": "="}), json!({"a": ""}), json!({})].map(read), ["b", "", "null", "none"]);
+fn a_path_of_jq_becomes_a_pointer() {
+    let main = |action: &str, filter: &str| {
+        format!(
+            "resource: {{action: {action}, flags: [job, a]}}, outputs: {{parameters: [{{name: a, valueFrom: {{jqFilter: '{filter}'}}}}]}}"
+        )
+    };
+    for (filter, pointer) in [(".", "#"), (".a.b[0].c", "#/a/b/0/c"), (r#".a["b.c/d"]."e-f""#, "#/a/b.c~1d/e-f")] {
+        assert_eq!(steps(&main("get", filter))[0]["with"]["values"]["a"], pointer);
+    }
+    for filter in [".a[]", ".a[-1]", ".a | length", "..", "length"] {
+        assert_refused(&workflow("", &main("get", filter)), "only a filter that is a path");
+    }
+    assert_refused(&workflow("", &main("get", ".items[0].a")), "from one object");
+    assert_refused(&workflow("", &main("delete", ".a")), "no outputs");
 }

@@ -121,3 +121,24 @@ fn kubernetes_expands_the_variables_that_only_a_pod_has() {
     let variables = converted(&text).profiles["w-main"]["pod"]["spec"]["containers"][0]["env"].clone();
     assert_eq!(variables[1], json!({"name": "URL", "value": "$(KEY)@db"}));
 }
+
+#[test]
+fn a_command_and_its_variables_are_expanded_once_and_in_their_order() {
+    const KEY: &str = "{name: KEY, valueFrom: {secretKeyRef: {name: s, key: k}}}";
+    let text = |fields: &str, args: &str, more: &str| workflow(fields, &format!("container: {{image: i, args: [{args}], {more}}}"));
+    let with = |fields: &str, args: &str, more: &str| {
+        let with = spec(&text(fields, args, more))["steps"][0]["with"].take();
+        (with["args"].clone(), with["expand"].clone())
+    };
+    let chain = "env: [{name: A, value: a}, {name: B, value: 'pa$$word-$$(A)-$(A)-$(C)'}, {name: C, value: c}]";
+    assert_eq!(with("", "'$(B)', '$$$(C) $( $x$'", chain), (json!(["pa$word-$(A)-a-$(C)", "$c $( $x$"]), Value::Null));
+    assert_eq!(with("", "'$(user) $(date)'", "envFrom: [{secretRef: {name: s}}]"), (json!(["$(user) $(date)"]), json!(["user"])));
+    assert_refused(&text("", "'$(KEY)', '$$(KEY)'", &format!("env: [{KEY}]")), "both `$(KEY)` and `$$(KEY)`");
+
+    let (given, reads) = ("arguments: {parameters: [{name: v, value: '--user=$(KEY) $(OTHER)'}]}", "'{{workflow.parameters.v}}'");
+    assert_eq!(with(given, reads, &format!("env: [{KEY}]")).1, json!(["KEY"]));
+    assert!(has_note(&converted(&text(given, "a", &format!("env: [{KEY}, {{name: V, value: {reads}}}]"))), "stays a text"));
+
+    let escaped = converted(&text("", "a", &format!("env: [{KEY}, {{name: URL, value: '$$(KEY)$$$$$(KEY)'}}]")));
+    assert_eq!(escaped.profiles["w-main"]["pod"]["spec"]["containers"][0]["env"][1]["value"], "$$(KEY)$$$$$(KEY)");
+}
