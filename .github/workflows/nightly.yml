@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [mutants, sim, sim-recorded, gameday, test-libraries, fuzz, test-deploy]
+        check: [mutants, sim, sim-recorded, sim-layouts, gameday, test-libraries, fuzz, test-deploy]
     uses: ./.github/workflows/run.yml
     with:
       command: CHECKS=${{ matrix.check }} .ci/run check-release
