@@ -15,9 +15,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or Path.home() / ".cache/quorus/target")
@@ -40,7 +38,7 @@ class Library:
     command: Sequence[str]
 
     @classmethod
-    def parse(cls, text: str) -> "Library":
+    def parse(cls, text: str) -> Library:
         """Reads `NAME=COMMAND`, or the name of a library of this repository."""
         name, _, command = text.partition("=")
         if not command and name not in COMMANDS:
@@ -105,7 +103,7 @@ class Cluster:
     @contextlib.contextmanager
     def start(
         cls, folder: Path, *, secure: bool, flags: Sequence[str], restart: bool = False, **variables: str
-    ) -> Iterator["Cluster"]:
+    ) -> Iterator[Cluster]:
         """`flags` and `variables` are those of each node. With `restart`, a node that dies is started again."""
         command = [str(PROGRAMS / "quorusd"), "dev", "--nodes=3", "--port=0", "--http-port=0", "--quiet"]
         command += ["--restart"] if restart else []
@@ -256,7 +254,7 @@ def checked(ended: subprocess.CompletedProcess[str]) -> str:
     return ended.stdout
 
 
-def until(what: str, condition: Callable[[], T], *needed: Process) -> T:
+def until[T](what: str, condition: Callable[[], T], *needed: Process) -> T:
     """Waits until the condition is true. Fails at once if a needed process ends."""
     deadline = time.monotonic() + PATIENCE
     while not (found := condition()):

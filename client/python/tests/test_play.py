@@ -8,7 +8,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from uuid import UUID
 
@@ -153,7 +153,7 @@ def test_a_step_that_timed_out_does_so_again():
     async def impatient(ctx):
         try:
             await asyncio.wait_for(ctx.step("hang", hang), 0.1)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             await ctx.step("instead", calls.append, "instead")
         await ctx.wait(1)
 
@@ -190,7 +190,7 @@ def test_signals_come_in_order_and_a_late_one_stays():
     async def listen(ctx):
         return [await ctx.receive(["a", "b"], 10) for _ in range(3)], await ctx.now()
 
-    start = datetime(2027, 1, 1, tzinfo=timezone.utc)
+    start = datetime(2027, 1, 1, tzinfo=UTC)
     played = play(listen, signals=[Send("a", 2, at=15), Send("b", 1, sender="ann")], start=start)
     assert played.result() == [[["b", 1, "ann"], None, ["a", 2, ""]], "2027-01-01T00:00:15Z"]
     assert play(lambda ctx: ctx.receive("never")).status == "waiting"
@@ -276,6 +276,7 @@ def test_a_secret_type_is_refused_and_never_becomes_asterisks():
     assert (play(lambda ctx: ctx.step("login", login)).failure.type, calls) == ("InvalidStep", [])
     assert play(lambda ctx: ctx.step("login", lambda: Login(password="x"))).failure.type == "InvalidOutput"
     assert play(lambda: [pydantic.SecretStr("x")]).failure.type == "InvalidOutput"
+    assert play(lambda: frozendict(a=pydantic.SecretStr("x"))).failure.type == "InvalidOutput"
 
 
 @pytest.mark.parametrize("runs_it", [False, True])
@@ -291,8 +292,8 @@ def test_a_blocking_decorator_may_wrap_an_async_function(runs_it):
 
 
 def test_a_wait_ends_before_the_year_10000():
-    assert play(lambda ctx: ctx.wait(datetime(1960, 1, 1, tzinfo=timezone.utc))).elapsed == timedelta()
-    for late in (datetime.max.replace(tzinfo=timezone.utc), timedelta(days=3_000_000)):
+    assert play(lambda ctx: ctx.wait(datetime(1960, 1, 1, tzinfo=UTC))).elapsed == timedelta()
+    for late in (datetime.max.replace(tzinfo=UTC), timedelta(days=3_000_000)):
         for call in (lambda ctx, at: ctx.wait(at), lambda ctx, at: ctx.receive("a", at)):
             failure = play(lambda ctx: call(ctx, late)).failure  # noqa: B023
             assert (failure.type, failure.message) == ("InvalidStep", "a wait can't end after the year 9999")

@@ -5,10 +5,9 @@ import base64
 import contextlib
 import json
 import math
-import sys
 import zoneinfo
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -21,7 +20,7 @@ from quorus._secrets.mask import Mask
 from quorus._values import encode
 from quorus.testing import play
 
-NOON = datetime(2027, 1, 2, 12, tzinfo=timezone.utc)
+NOON = datetime(2027, 1, 2, 12, tzinfo=UTC)
 KEYS = [NOON, datetime(2027, 1, 2), date(2027, 1, 2), time(3, 4), timedelta(-400, 0, 1), Decimal("0.10"), UUID(int=17)]
 KEYS += [b"\xff", b"text", (1, ("a",)), frozenset([2]), 2**70, math.inf, None, 7, "***"]
 LIKE_TAGS = [{f"quorus.{tag}": "YQ=="} for tag in ("bytes", "int", "set", "map", "other")]
@@ -126,7 +125,8 @@ async def in_group(ctx):
         lambda ctx: asyncio.wait_for(ctx.receive("go"), HOUR),
         lambda ctx: asyncio.wait_for(inner(ctx), HOUR),
         lambda ctx: asyncio.wait([asyncio.ensure_future(ctx.receive("go"))], timeout=HOUR),
-        *([in_timeout, in_group] if sys.version_info >= (3, 11) else []),
+        in_timeout,
+        in_group,
     ],
 )
 def test_a_timeout_of_asyncio_around_a_wait_fails(limited):

@@ -3,7 +3,7 @@ import logging
 import math
 import threading
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pydantic
 import pytest
@@ -23,7 +23,7 @@ class Order:
 
 
 def test_inputs_and_outputs_have_the_types_of_annotations(worker, start):
-    order = Order(datetime(2026, 1, 2, tzinfo=timezone.utc), [Line(itemId=2**64 - 1), Line(itemId=-(2**63))])
+    order = Order(datetime(2026, 1, 2, tzinfo=UTC), [Line(itemId=2**64 - 1), Line(itemId=-(2**63))])
     seen = []
 
     @worker.task
@@ -34,6 +34,19 @@ def test_inputs_and_outputs_have_the_types_of_annotations(worker, start):
     worker.start()
     assert start(echo, order, labels={"team": "shop"}).result(Order) == order
     assert seen == [(order, "work", 1, {"team": "shop"})]
+
+
+def test_only_the_annotations_that_are_used_must_exist_at_run_time(worker, start):
+    @worker.task
+    def double(number: int, *, pool: Pool = None) -> Answer:  # noqa: F821
+        return frozendict(twice=2 * number)
+
+    def take(orders: list[Missing]): ...  # noqa: F821
+
+    with pytest.raises(TypeError, match="is needed at run time, but name 'Missing' is not defined"):
+        worker.task(take)
+    worker.start()
+    assert start(double, 4).result() == {"twice": 8}
 
 
 def test_an_input_that_does_not_fit_is_not_retried_and_not_shown(worker, start):
@@ -247,7 +260,7 @@ def test_a_refused_worker_raises(quorus_cluster):
 def test_mistakes_in_functions_are_found_when_they_are_registered():
     async def wrong_context(ctx: quorus.Context): ...
     def two_inputs(customer: str, cents: int): ...
-    def unknown_type(order: "Missing"): ...  # noqa: F821
+    def unknown_type(order: Missing): ...  # noqa: F821
     def unfit_type(lock: threading.Event): ...
 
     worker = quorus.Worker()

@@ -3,8 +3,6 @@
 client/conformance/README.md describes its commands and tasks. It uses only the public interface.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import hashlib

@@ -1,7 +1,5 @@
 """The durable functions of the conformance program, which make the calls that their input lists."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,4 +1,4 @@
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from quorus.testing import Send, play
 
@@ -43,7 +43,7 @@ def test_a_repeated_charge_does_nothing() -> None:
 
 def test_a_year_of_bills_with_a_new_price_and_a_cancellation() -> None:
     signals = [Send("price", 1100, at=timedelta(days=170)), Send("cancel", at=timedelta(days=350))]
-    played = play(subscription, Plan("ann", 900), signals=signals, start=datetime(2027, 1, 31, tzinfo=timezone.utc))
+    played = play(subscription, Plan("ann", 900), signals=signals, start=datetime(2027, 1, 31, tzinfo=UTC))
     assert played.result() == [900] * 6 + [1100] * 6
     days = [f"{entry.ended_at:%m-%d}" for entry in played.journal if entry.name == "bill"]
     assert days[:4] == ["01-31", "02-28", "03-31", "04-30"]

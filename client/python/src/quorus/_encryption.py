@@ -3,8 +3,6 @@
 The format is that of all libraries of Quorus. No error has a value or a key.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import itertools
@@ -88,7 +86,7 @@ class _Key:
 
         try:
             return self._aes.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], bound_to)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise EncryptionError(_DAMAGED) from None
 
 
@@ -157,7 +155,7 @@ class Cipher:
         for encrypted in _ENCRYPTED.findall(payload.data.decode(errors="replace")):
             try:
                 values.append(_parse(self._open(encrypted[len(_START) : -len(_END)])))
-            except (EncryptionError, RecursionError):
+            except EncryptionError, RecursionError:
                 continue
         return _DecryptedMask(itertools.islice(_lines_in(values), _MASKED_MAX))
 

@@ -1,7 +1,5 @@
 """Exceptions that the library raises, and those that task functions raise."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

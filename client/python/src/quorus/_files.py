@@ -1,13 +1,10 @@
 """Reads the text files that people hand to a program, however their editor has saved them."""
 
-from __future__ import annotations
-
 import codecs
 import os
 from pathlib import Path
-from typing import TypeAlias
 
-StrPath: TypeAlias = "str | os.PathLike[str]"
+type StrPath = str | os.PathLike[str]
 
 FILE_BYTES_MAX = 64 * 1024
 

@@ -1,7 +1,5 @@
 """Warns of a misspelt field to encrypt, which would leave the real one readable."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

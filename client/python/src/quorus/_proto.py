@@ -4,16 +4,14 @@ Generated code works only with versions of protobuf that are as new as its gener
 They live in a pool of their own, so they can't collide with code that an application has generated.
 """
 
-from __future__ import annotations
-
 import functools
 from dataclasses import dataclass
 from importlib.resources import files
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-Message: TypeAlias = Any
+type Message = Any
 """A protobuf message. Its class is made at run time, so its fields have no static types."""
 
 PAYLOAD_BYTES_MAX = 2 * 1024 * 1024

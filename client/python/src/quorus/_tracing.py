@@ -3,8 +3,6 @@
 A span has the type of an error, but not its message, which may have a secret.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Iterator, Mapping

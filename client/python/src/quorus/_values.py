@@ -1,7 +1,5 @@
 """Converts Python values to the JSON of payloads, and back to the types that annotations name."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
@@ -9,14 +7,15 @@ import inspect
 import json
 import sys
 import typing
+from annotationlib import Format
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import pydantic_core
 
-if TYPE_CHECKING:
-    from pydantic import TypeAdapter
+# The import takes a tenth of a second, which programs without annotations need not spend.
+lazy from pydantic import PydanticUserError, TypeAdapter
 
 _PROBLEMS_SHOWN = 10
 _HIDDEN = "**********"
@@ -51,6 +50,8 @@ def simplify(value: object) -> Any:
     _refuse_secrets(value)
     if isinstance(value, set | frozenset):
         return list(value)
+    if isinstance(value, frozendict):
+        return dict(value)
     try:
         return pydantic_core.to_jsonable_python(value)
     except pydantic_core.PydanticSerializationError:
@@ -62,8 +63,8 @@ def _refuse_secrets(value: object) -> None:
         raise TypeError(
             f"a {type(value).__name__} would become asterisks; pass its get_secret_value(), or leave it out"
         )
-    if isinstance(value, dict | list | tuple | set | frozenset):
-        for member in value.values() if isinstance(value, dict) else value:
+    if isinstance(value, dict | frozendict | list | tuple | set | frozenset):
+        for member in value.values() if isinstance(value, dict | frozendict) else value:
             _refuse_secrets(member)
 
 
@@ -142,13 +143,15 @@ def adapter(kind: Any) -> TypeAdapter[Any]:
 
 @functools.lru_cache(maxsize=1024)
 def _adapter(kind: Any) -> TypeAdapter[Any]:
-    # The import takes a tenth of a second, which programs without annotations need not spend.
-    from pydantic import PydanticUserError, TypeAdapter
-
     try:
         return TypeAdapter(kind)
     except PydanticUserError as error:
         raise TypeError(f"JSON can't be converted to {kind}: {error.message.splitlines()[0]}") from None
+
+
+def signature(function: Callable[..., object]) -> inspect.Signature:
+    """Read the signature of a function, whose annotations may have names that only a type checker knows."""
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 def resolve(annotation: object, function: Callable[..., object]) -> Any:
@@ -183,11 +186,11 @@ def result_type(function: Callable[..., object]) -> Any:
     annotation: object = inspect.Signature.empty
     # Some built-in functions have no signature.
     with contextlib.suppress(ValueError):
-        annotation = inspect.signature(function).return_annotation
+        annotation = signature(function).return_annotation
     kind = resolve(annotation, function)
     if getattr(typing.get_origin(kind), "__name__", "") in ("Awaitable", "Coroutine", "Future", "Task"):
         kind = (Any, *typing.get_args(kind))[-1]
-    return Any if kind in (typing.NoReturn, getattr(typing, "Never", Any)) else convertible(kind)
+    return Any if kind in (typing.NoReturn, typing.Never) else convertible(kind)
 
 
 def name_of(function: object) -> str:

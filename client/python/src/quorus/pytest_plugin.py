@@ -1,7 +1,5 @@
 """Fixtures that start a real node. pytest loads them by itself when the package is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

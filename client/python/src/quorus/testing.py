@@ -4,8 +4,6 @@
 real nodes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -16,9 +14,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
-
-from typing_extensions import Self
+from typing import Any, Self
 
 from quorus._client.asynchronous import AsyncClient
 from quorus._client.blocking import Client

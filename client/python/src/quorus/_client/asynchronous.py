@@ -1,16 +1,12 @@
 """The client for ``asyncio``."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import os
 import uuid
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from typing import Any, Literal, TypeAlias, TypeVar, overload
-
-from typing_extensions import Self
+from typing import Any, Literal, Self, overload
 
 from quorus import _tracing
 from quorus._client import models
@@ -28,10 +24,8 @@ from quorus._values import encode
 from quorus._workflow.builder import FUNCTION_LABEL, Workflow
 from quorus._workflow.trigger import Trigger
 
-T = TypeVar("T")
-
-OnConflict: TypeAlias = Literal["reject", "use_existing", "terminate_existing", "cancel_existing"]
-OnReuse: TypeAlias = Literal["allow", "allow_if_failed", "reject"]
+type OnConflict = Literal["reject", "use_existing", "terminate_existing", "cancel_existing"]
+type OnReuse = Literal["allow", "allow_if_failed", "reject"]
 
 logger = logging.getLogger("quorus.client")
 
@@ -244,7 +238,7 @@ class AsyncClient:
         """See :meth:`Client.run`."""
         return AsyncRunHandle(self._session, run_id, "", existing=True)
 
-    async def list_runs(self, filter: str = "") -> AsyncGenerator[Run, None]:
+    async def list_runs(self, filter: str = "") -> AsyncGenerator[Run]:
         """See :meth:`Client.list_runs`."""
         token = ""
         while True:
@@ -274,7 +268,7 @@ class AsyncRunHandle:
         return f"<AsyncRunHandle {self.id!r}>"
 
     @overload
-    async def result(self, type: type[T], *, timeout: float | None = None) -> T: ...
+    async def result[T](self, type: type[T], *, timeout: float | None = None) -> T: ...
     @overload
     async def result(self, type: Any = Any, *, timeout: float | None = None) -> Any: ...
     async def result(self, type: Any = Any, *, timeout: float | None = None) -> Any:
@@ -291,14 +285,14 @@ class AsyncRunHandle:
     async def _ended(self, timeout: float | None) -> Message:
         try:
             return await asyncio.wait_for(self._session.wait(self.id, self.uid), timeout)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise TimeoutError(f"run {self.id!r} has not ended within {timeout} s, and continues") from None
 
     async def describe(self) -> Run:
         """See :meth:`RunHandle.describe`."""
         return models.run_from(await self._session.get_run(self.id, self.uid), self._session.read)
 
-    async def watch(self, *, from_sequence: int = 1) -> AsyncGenerator[Event, None]:
+    async def watch(self, *, from_sequence: int = 1) -> AsyncGenerator[Event]:
         """See :meth:`RunHandle.watch`."""
         async with contextlib.aclosing(self._session.watch(self.id, self.uid, from_sequence)) as answers:
             async for answer in answers:
@@ -307,7 +301,7 @@ class AsyncRunHandle:
                     yield models.event_from(event, self._session.read)
 
     @overload
-    async def state(self, name: str, type: type[T], *, step: str = "") -> T | None: ...
+    async def state[T](self, name: str, type: type[T], *, step: str = "") -> T | None: ...
     @overload
     async def state(self, name: str, type: Any = Any, *, step: str = "") -> Any: ...
     async def state(self, name: str, type: Any = Any, *, step: str = "") -> Any:
@@ -320,7 +314,7 @@ class AsyncRunHandle:
                 return await self._shown(event.payload, type, self.uid)
         return None
 
-    async def follow(self, name: str, type: Any = Any, *, step: str = "") -> AsyncGenerator[Any, None]:
+    async def follow(self, name: str, type: Any = Any, *, step: str = "") -> AsyncGenerator[Any]:
         """See :meth:`RunHandle.follow`."""
         async with contextlib.aclosing(self._session.watch(self.id, self.uid, 1)) as answers:
             async for answer in answers:
@@ -365,7 +359,7 @@ class AsyncRunHandle:
         await self._change("LifecycleService/SignalRun", name=name, signal_id=signal_id, payload=payload)
 
     @overload
-    async def ask(
+    async def ask[T](
         self, name: str, value: object = None, *, type: type[T], id: str | None = None, timeout: float | None = None
     ) -> T: ...
     @overload
@@ -378,7 +372,7 @@ class AsyncRunHandle:
         """See :meth:`RunHandle.ask`."""
         try:
             return replies.value_in(await asyncio.wait_for(self._ask(name, value, id), timeout), type)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise TimeoutError(f"run {self.id!r} has not replied within {timeout} s, and may still do so") from None
 
     async def _ask(self, name: str, value: object, id: str | None) -> Any:

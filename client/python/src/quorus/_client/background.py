@@ -1,24 +1,20 @@
 """The event loop on which blocking callers make their calls. It has a thread of its own, and starts when needed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading
 from collections.abc import AsyncGenerator, Coroutine, Generator
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from quorus._errors import QuorusError
-
-T = TypeVar("T")
 
 _lock = threading.Lock()
 # By process id, because a forked process has no copy of the thread.
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
 
 
-def submit(coroutine: Coroutine[Any, Any, T]) -> Future[T]:
+def submit[T](coroutine: Coroutine[Any, Any, T]) -> Future[T]:
     """Start a coroutine."""
     with _lock:
         loop = _loops.get(os.getpid())
@@ -28,7 +24,7 @@ def submit(coroutine: Coroutine[Any, Any, T]) -> Future[T]:
     return asyncio.run_coroutine_threadsafe(coroutine, loop)
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Wait for the result of a coroutine. Ctrl-C cancels it."""
     future = submit(coroutine)
     try:
@@ -40,13 +36,13 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
         future.cancel()
 
 
-def iterate(source: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+def iterate[T](source: AsyncGenerator[T]) -> Generator[T]:
     """Yield the items of an asynchronous generator. If it is left early, the loop closes it when it is collected."""
     while items := run(_next(source)):
         yield items[0]
 
 
-async def _next(source: AsyncGenerator[T, None]) -> list[T]:
+async def _next[T](source: AsyncGenerator[T]) -> list[T]:
     async for item in source:
         return [item]
     return []

@@ -1,12 +1,8 @@
 """The blocking client."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar, overload
-
-from typing_extensions import Self
+from typing import Any, Self, overload
 
 from quorus._client import background
 from quorus._client.asynchronous import AsyncClient, AsyncRunHandle, OnConflict, OnReuse
@@ -15,8 +11,6 @@ from quorus._encryption import Encryption
 from quorus._files import StrPath
 from quorus._workflow.builder import Workflow
 from quorus._workflow.trigger import Trigger
-
-T = TypeVar("T")
 
 
 class Client:
@@ -199,7 +193,7 @@ class RunHandle:
         return f"<RunHandle {self.id!r}>"
 
     @overload
-    def result(self, type: type[T], *, timeout: float | None = None) -> T: ...
+    def result[T](self, type: type[T], *, timeout: float | None = None) -> T: ...
     @overload
     def result(self, type: Any = Any, *, timeout: float | None = None) -> Any: ...
     def result(self, type: Any = Any, *, timeout: float | None = None) -> Any:
@@ -225,7 +219,7 @@ class RunHandle:
         return background.iterate(self._handle.watch(from_sequence=from_sequence))
 
     @overload
-    def state(self, name: str, type: type[T], *, step: str = "") -> T | None: ...
+    def state[T](self, name: str, type: type[T], *, step: str = "") -> T | None: ...
     @overload
     def state(self, name: str, type: Any = Any, *, step: str = "") -> Any: ...
     def state(self, name: str, type: Any = Any, *, step: str = "") -> Any:
@@ -249,7 +243,7 @@ class RunHandle:
         background.run(self._handle.signal(name, value, signal_id=signal_id))
 
     @overload
-    def ask(
+    def ask[T](
         self, name: str, value: object = None, *, type: type[T], id: str | None = None, timeout: float | None = None
     ) -> T: ...
     @overload

@@ -1,16 +1,14 @@
 """What a client returns. Statuses and types of events are the words that ``quorus -o json`` shows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
-from typing import Any, TypeAlias
+from datetime import UTC, datetime
+from typing import Any
 
 from quorus._errors import Violation
 from quorus._proto import Message, word
 
-Read: TypeAlias = Callable[[Message], Any]
+type Read = Callable[[Message], Any]
 """Converts a payload of an answer to its value."""
 
 FINAL = frozenset({"succeeded", "failed", "cancelled", "terminated"})
@@ -266,7 +264,7 @@ def entry_from(event: Message, read: Read) -> JournalEntry:
 def logs_from(answer: Message) -> Logs:
     """Convert a ``GetRunLogsResponse``."""
     lines = [
-        LogLine(one.step, one.attempt, datetime.fromtimestamp(one.time_ms / 1000, timezone.utc), one.stream, one.text)
+        LogLine(one.step, one.attempt, datetime.fromtimestamp(one.time_ms / 1000, UTC), one.stream, one.text)
         for one in answer.lines
     ]
     return Logs(lines, answer.truncated, list(answer.missing_nodes))
@@ -301,4 +299,4 @@ def _time(owner: Message, name: str) -> datetime | None:
     if not owner.HasField(name):
         return None
     time = getattr(owner, name)
-    return datetime.fromtimestamp(time.seconds, timezone.utc).replace(microsecond=time.nanos // 1000)
+    return datetime.fromtimestamp(time.seconds, UTC).replace(microsecond=time.nanos // 1000)

@@ -1,7 +1,5 @@
 """The addresses of nodes, and what a connection to one needs: certificates, a key, and the id of the cluster."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

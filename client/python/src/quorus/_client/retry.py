@@ -4,8 +4,6 @@ The failure of one node says nothing about the others, so each is tried once wit
 pause doubles. It is partly random, so that clients that lost the same node don't all come back at the same moment.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What all calls of a client share: defaults of requests, encryption, and the parts that large answers leave out."""
 
-from __future__ import annotations
-
 import contextlib
 import uuid
 from collections.abc import AsyncGenerator, Iterable
@@ -105,7 +103,7 @@ class Session:
             else:
                 payload.data, payload.encoding = b"".join(part.data for part in parts), parts[-1].encoding
 
-    async def watch(self, run_id: str, uid: str, first: int, *, whole: bool = False) -> AsyncGenerator[Message, None]:
+    async def watch(self, run_id: str, uid: str, first: int, *, whole: bool = False) -> AsyncGenerator[Message]:
         """Yield the answers of a watch until the run has ended. Each event is in one of them, across all failovers."""
         name = "RunService/WatchRun"
         request = self.request(name, run_id=run_id, run_uid=uid, from_sequence=max(first, 1), whole_run=whole)

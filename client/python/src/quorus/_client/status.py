@@ -1,7 +1,5 @@
 """Decodes the errors of gRPC, and tells the answer of a node from the lack of one."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -5,8 +5,6 @@ to two nodes at a time, so the comparison uses health checks. Each call of the A
 request id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
@@ -16,7 +14,7 @@ import random
 import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Iterator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import grpc
 
@@ -26,8 +24,6 @@ from quorus._client.retry import SETTLED_AFTER, Budget, Rotation, Tries
 from quorus._client.status import NoAnswer
 from quorus._errors import ApiError, QuorusError
 from quorus._proto import MESSAGE_BYTES_MAX, Message, Method, method, standard, v1, word
-
-T = TypeVar("T")
 
 logger = logging.getLogger("quorus.client")
 
@@ -131,7 +127,7 @@ class Transport:
         is_blocked = spent > 2 * _HEALTH_TIMEOUT + _BLOCKED_AFTER
         return await self._repeat(method(name), request, self._timeout - (0 if is_blocked else spent))
 
-    async def stream(self, name: str, request: Message) -> AsyncGenerator[Message, None]:
+    async def stream(self, name: str, request: Message) -> AsyncGenerator[Message]:
         """Yield the answers of a stream, and open it again whenever it ends.
 
         The caller changes ``request`` to say where to continue, and closes the generator when it has all.
@@ -220,7 +216,7 @@ class Transport:
         self._cluster.note_answer(await call.initial_metadata())
         return answer
 
-    async def _unless_silent(self, rotation: Rotation, answer: Awaitable[T], timeout: float) -> T:
+    async def _unless_silent[T](self, rotation: Rotation, answer: Awaitable[T], timeout: float) -> T:
         """Wait for the answer of the current node. Give up early if it ignores health checks, and another serves."""
         node = rotation.node
         waiting = asyncio.ensure_future(answer)
@@ -332,5 +328,5 @@ class Transport:
 async def _read(call: Any, node: Node, timeout: float | None) -> Any:
     try:
         return await asyncio.wait_for(call.read(), timeout)
-    except asyncio.TimeoutError:
+    except TimeoutError:
         raise status.silence(node) from None

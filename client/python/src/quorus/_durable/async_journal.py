@@ -1,7 +1,5 @@
 """Drives a journal from callbacks of an event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The variable that gives ``ctx.step`` the results and failures of version 0.3.0."""
 
-from __future__ import annotations
-
 import os
 
 from quorus._errors import ConfigError

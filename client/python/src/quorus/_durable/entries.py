@@ -1,18 +1,16 @@
 """The entries of a journal, and the checkpoint that holds steps in a cluster without journals."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from quorus._durable.tags import without_tags
 from quorus._errors import TaskError
 from quorus._values import Payload, encode, to_json
 
-Kind: TypeAlias = Literal["step", "wait", "publish", "begin", "cancel", "patch", "retry", "stop"]
+type Kind = Literal["step", "wait", "publish", "begin", "cancel", "patch", "retry", "stop"]
 
 FORMAT = 6
 """The format of the cluster that the other kinds than steps, waits and publications need."""
@@ -90,7 +88,7 @@ def steps_in(checkpoint: Payload | None) -> list[Entry] | None:
             Entry("step", fitting(step["name"]), call, value=_result_in(step))
             for call, step in enumerate(json.loads(checkpoint.data)[_MEMBER], 1)
         ]
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return None
 
 

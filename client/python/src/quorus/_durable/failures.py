@@ -1,12 +1,9 @@
 """Converts exceptions to failures, and the failure of a step to an exception that is the same in each attempt."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib
 import re
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -30,7 +27,7 @@ _MISTAKES = (
 
 def needs_other_code(error: BaseException) -> bool:
     """True if a repairable function that ends with this error is blocked."""
-    if sys.version_info >= (3, 11) and isinstance(error, BaseExceptionGroup):  # noqa: F821
+    if isinstance(error, BaseExceptionGroup):
         return any(map(needs_other_code, error.exceptions))
     if isinstance(error, StepFailed):
         # A step that is at most once is not called again, so other code would not help.

@@ -1,18 +1,14 @@
 """The handles of child runs that run beside their function."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from quorus._durable.async_journal import AsyncJournal
 from quorus._durable.journal import BlockingJournal
 from quorus._durable.matching import Call
 
-T = TypeVar("T")
 
-
-class ChildHandle(Generic[T]):
+class ChildHandle[T]:
     """A child run that :meth:`Context.start_child` has started."""
 
     def __init__(self, journal: BlockingJournal, call: Call, kind: Any) -> None:
@@ -28,7 +24,7 @@ class ChildHandle(Generic[T]):
         self._journal.cancel(self._call)
 
 
-class AsyncChildHandle(Generic[T]):
+class AsyncChildHandle[T]:
     """A child run that :meth:`AsyncContext.start_child` has started. Awaiting it gives its :meth:`result`."""
 
     def __init__(self, journal: AsyncJournal, call: Call, kind: Any) -> None:

@@ -1,7 +1,5 @@
 """Reads what a function has recorded: from the history of its run, or from a file of the command line."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ It has no thread of its own. A blocking function drives it from the threads that
 callbacks of its event loop. The worker calls back under its own lock, so those callbacks only wake somebody.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import math

@@ -3,8 +3,6 @@
 The *branch* of a call is the chain of functions, with their arguments, in the task or thread that makes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import datetime

@@ -5,8 +5,6 @@ call in another order in each attempt, so their marks decide. Arguments may diff
 call without an equal mark therefore gets the most similar entry, but only after the other calls had their chance.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass

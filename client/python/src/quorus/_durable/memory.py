@@ -1,7 +1,5 @@
 """Stands for the worker and its clock while a test runs a function in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import math

@@ -1,15 +1,13 @@
 """Runs a durable function in memory, with the code of a worker. This module stands for the cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
-from typing import Any, Literal, TypeAlias, TypeVar, overload
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal, overload
 
 from quorus._client.models import Failure, JournalEntry
 from quorus._durable import replies, waits
@@ -28,8 +26,7 @@ from quorus._worker.handler import Handler
 from quorus._worker.job import Blocked, Job, Result
 from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, Workflow, child_name, undo_name
 
-T = TypeVar("T")
-Status: TypeAlias = Literal["succeeded", "failed", "cancelled", "waiting", "blocked", "needs_attention"]
+type Status = Literal["succeeded", "failed", "cancelled", "waiting", "blocked", "needs_attention"]
 
 _ATTEMPTS_MAX = 1000
 
@@ -82,7 +79,7 @@ class Played:
     usage: Mapping[str, float] = dataclasses.field(default_factory=dict)
 
     @overload
-    def result(self, type: type[T]) -> T: ...
+    def result[T](self, type: type[T]) -> T: ...
     @overload
     def result(self, type: Any = Any) -> Any: ...
     def result(self, type: Any = Any) -> Any:
@@ -355,6 +352,6 @@ def _failure(ended: Result | None) -> Failure | None:
 
 
 def _public(entry: Entry) -> JournalEntry:
-    began, ended = (datetime.fromtimestamp(at, timezone.utc) for at in (entry.started_at, entry.ended_at))
+    began, ended = (datetime.fromtimestamp(at, UTC) for at in (entry.started_at, entry.ended_at))
     value, texts = decode(entry.value or NULL), (entry.undo, entry.signal, entry.sender, entry.child_run_id)
     return JournalEntry(entry.kind, entry.name, value, _failure(entry.failure), began, ended, *texts)

@@ -1,7 +1,5 @@
 """Asks the cluster whether the open waits of a long journal are over, which costs less than another attempt."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Sequence

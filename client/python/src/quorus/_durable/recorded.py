@@ -1,7 +1,5 @@
 """Sorts the entries that an attempt gets with its task. No threads, no I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Feeds the journals of real runs to the code of a function, and executes nothing."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import time

@@ -1,7 +1,5 @@
 """The values with which a function replies to a signal."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Records the results of steps so that they come back equal: by their annotation, or else with tags."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -6,8 +6,6 @@ A failure is the exception. The function gets it at once, and it is stored only 
 call, a suspension or a result. Its mark says where it belongs among the entries, which may have grown meanwhile.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Sequence

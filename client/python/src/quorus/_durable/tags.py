@@ -1,7 +1,5 @@
 """Writes what JSON or a node would change as an object whose only member is a *tag*: ``{"quorus.set": [1, 2]}``."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import dataclasses
@@ -106,7 +104,7 @@ def _plain(value: Any) -> Any:
     """Convert an instance to plain JSON values. If it has no such form, return its members as they are."""
     try:
         return json.loads(to_json(value))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         is_model = hasattr(type(value), "model_fields") and not dataclasses.is_dataclass(value)
         return value.model_dump(by_alias=True, round_trip=True) if is_model else simplify(value)
 
@@ -131,7 +129,7 @@ def restore(payload: Payload) -> Any:
     """Read JSON with tags. Raises ``ValueError`` if one has a wrong content."""
     try:
         return json.loads(payload.data, object_hook=_untagged)
-    except (TypeError, ValueError, ArithmeticError, AttributeError):
+    except TypeError, ValueError, ArithmeticError, AttributeError:
         raise ValueError("a member whose name begins with `quorus.` has a wrong content") from None
 
 

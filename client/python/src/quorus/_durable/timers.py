@@ -3,8 +3,6 @@
 asyncio has no interface for this, so its private members are read. Where they are missing, no timer is found.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -44,7 +42,7 @@ def _name(timer: Any) -> str:
 
 
 def _limited_by(timer: Any) -> object:
-    # This is for `wait`, and for `wait_for` before Python 3.12.
+    # This is for `asyncio.wait`.
     if _name(timer) == "_release_waiter":
         return timer._args[0]
     return getattr(timer._callback.__self__, "_task", None) if _name(timer) == "_on_timeout" else None

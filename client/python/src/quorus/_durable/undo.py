@@ -1,7 +1,5 @@
 """The task ``TYPE.undo``. It is a durable function that undoes the recorded calls of a task, newest first."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect
@@ -13,7 +11,7 @@ from quorus._durable.entries import NULL, Entry
 from quorus._durable.journal import check_readable
 from quorus._durable.marks import Mark, Origin
 from quorus._errors import ConfigError, TaskError
-from quorus._values import convertible, decode, name_of, resolve
+from quorus._values import convertible, decode, name_of, resolve, signature
 from quorus._worker.base_context import BaseContext
 from quorus._worker.context import AsyncContext, Context
 from quorus._worker.handler import Handler, is_async, is_context
@@ -91,7 +89,7 @@ def _arguments(function: Callable[..., object], entry: Entry, ctx: BaseContext) 
 def _parameters(function: Callable[..., object]) -> list[tuple[str, Any]]:
     """Return the role and the type of each parameter. The context has an empty role."""
     found, roles = [], ["result", "input"]
-    for parameter in inspect.signature(function).parameters.values():
+    for parameter in signature(function).parameters.values():
         is_positional = parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
         is_needed = parameter.default is parameter.empty and (is_positional or parameter.kind is parameter.KEYWORD_ONLY)
         kind = resolve(parameter.annotation, function) if is_positional else Any

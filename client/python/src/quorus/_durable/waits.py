@@ -1,18 +1,16 @@
 """Converts the arguments of waits, and the entries that end them."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from quorus._durable.entries import NULL, Entry, Wait
 from quorus._errors import ChildFailed
 from quorus._values import Payload, decode
 
-Time: TypeAlias = float | timedelta | datetime
+type Time = float | timedelta | datetime
 
 _SIGNALS_MAX = 16
 _LAST_TIME = 253_402_300_799.999

@@ -1,7 +1,5 @@
 """Converts entries and suspensions to the messages of the API, and back."""
 
-from __future__ import annotations
-
 import math
 from typing import Any, cast
 

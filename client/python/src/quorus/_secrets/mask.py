@@ -3,8 +3,6 @@
 This can't be complete: a program may change a secret in ways that nobody recognises.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -3,8 +3,6 @@
 A definition can name only secrets: whoever may write one must not be able to read other variables or files.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ Errors name settings, paths and statuses. They never contain text of an answer, 
 Logins are rare: a secret id may be limited in uses, and after five failed logins Vault locks the role for everybody.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import http.client

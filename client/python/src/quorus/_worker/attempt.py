@@ -1,7 +1,5 @@
 """One attempt: puts secrets into its task and decrypts it, passes on its reports, and makes its outcome."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

@@ -1,7 +1,5 @@
 """What the contexts of blocking and of ``async`` functions have in common."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import logging
@@ -10,10 +8,8 @@ import re
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar
-from datetime import datetime, timezone
-from typing import Any, NoReturn, TypeVar, overload
-
-from typing_extensions import Self
+from datetime import UTC, datetime
+from typing import Any, NoReturn, Self, overload
 
 from quorus._durable import replies, results, waits
 from quorus._durable.entries import NULL, Entry, Wait
@@ -24,8 +20,6 @@ from quorus._errors import Cancelled, CheckpointRefused, Continued, TaskError
 from quorus._values import Payload, decode, encode
 from quorus._worker.job import Cancellation, Job, Reporter
 from quorus._workflow.builder import Child, child_name, undo_name
-
-T = TypeVar("T")
 
 Publication = tuple[Call, Callable[[], Payload]]
 
@@ -93,7 +87,7 @@ class BaseContext:
             raise Cancelled
 
     @overload
-    def last_checkpoint(self, type: type[T]) -> T | None: ...
+    def last_checkpoint[T](self, type: type[T]) -> T | None: ...
     @overload
     def last_checkpoint(self, type: Any = Any) -> Any: ...
     def last_checkpoint(self, type: Any = Any) -> Any:
@@ -205,7 +199,7 @@ class BaseContext:
             self._journal.fail("InvalidStep", message)
 
     def _now(self) -> datetime:
-        return datetime.fromtimestamp(self._reporter.now(), timezone.utc)
+        return datetime.fromtimestamp(self._reporter.now(), UTC)
 
     def _wait(self, time: waits.Time) -> Call:
         return self._timed("wait", waits.timed(time))

@@ -1,12 +1,10 @@
 """What a task function gets beside its input."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from datetime import datetime, timedelta
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 
 from quorus._durable import waits
 from quorus._durable.async_journal import AsyncJournal
@@ -19,9 +17,6 @@ from quorus._errors import TaskError
 from quorus._values import Payload, name_of
 from quorus._worker.base_context import BaseContext, same
 from quorus._workflow.builder import Child
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Context(BaseContext):
@@ -46,7 +41,7 @@ class Context(BaseContext):
         """
         self._store(value).result()
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def step[**P, T](self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a function and record its result, unless an earlier attempt has recorded it.
 
         Each attempt must make the same calls in the same order. The result is stored as JSON, and converted back to
@@ -116,7 +111,7 @@ class Context(BaseContext):
         self._journal.result(*self._reply(signal, value, error))
 
     @overload
-    def child(self, workflow: Child, input: object = None, *, type: type[T]) -> T: ...
+    def child[T](self, workflow: Child, input: object = None, *, type: type[T]) -> T: ...
     @overload
     def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Any: ...
     def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Any:
@@ -128,7 +123,7 @@ class Context(BaseContext):
         return self._journal.output_in(self._journal.result(self._child(workflow, input)), type)
 
     @overload
-    def start_child(self, workflow: Child, input: object = None, *, type: type[T]) -> ChildHandle[T]: ...
+    def start_child[T](self, workflow: Child, input: object = None, *, type: type[T]) -> ChildHandle[T]: ...
     @overload
     def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> ChildHandle[Any]: ...
     def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> ChildHandle[Any]:
@@ -153,11 +148,11 @@ class AsyncContext(BaseContext):
         await asyncio.wrap_future(self._store(value))
 
     @overload
-    def step(
+    def step[**P, T](
         self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, T]: ...
     @overload
-    def step(
+    def step[**P, T](
         self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, T]: ...
     def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
@@ -207,7 +202,7 @@ class AsyncContext(BaseContext):
         return self._await(call, lambda _: None, execute)
 
     @overload
-    def child(self, workflow: Child, input: object = None, *, type: type[T]) -> Coroutine[Any, Any, T]: ...
+    def child[T](self, workflow: Child, input: object = None, *, type: type[T]) -> Coroutine[Any, Any, T]: ...
     @overload
     def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]: ...
     def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]:
@@ -215,7 +210,7 @@ class AsyncContext(BaseContext):
         return self._await(self._child(workflow, input), lambda entry: self._journal.output_in(entry, type))
 
     @overload
-    def start_child(self, workflow: Child, input: object = None, *, type: type[T]) -> AsyncChildHandle[T]: ...
+    def start_child[T](self, workflow: Child, input: object = None, *, type: type[T]) -> AsyncChildHandle[T]: ...
     @overload
     def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> AsyncChildHandle[Any]: ...
     def start_child(self, workflow: Child, input: object = None, *, type: Any = Any) -> AsyncChildHandle[Any]:
@@ -227,5 +222,5 @@ class AsyncContext(BaseContext):
         call, execute = self._publish(name, value)
         return self._await(call, lambda _: None, execute)
 
-    async def _await(self, call: Call, read: Callable[[Entry], T], execute: Callable[[], Any] | None = None) -> T:
+    async def _await[T](self, call: Call, read: Callable[[Entry], T], execute: Callable[[], Any] | None = None) -> T:
         return read(await self._journal.result(call, execute))

@@ -1,7 +1,5 @@
 """Passes messages, reports of attempts and the time to the rules of leases, and carries out their actions."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import logging

@@ -1,10 +1,7 @@
 """Calls a task function: with which arguments, and what its return or exception means."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
-import sys
 import traceback
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -15,7 +12,7 @@ from quorus._durable.entries import Options
 from quorus._durable.failures import failure_of, needs_other_code
 from quorus._durable.journal import BlockingJournal, Journal
 from quorus._errors import Cancelled, Continued, Mistake, Released, StepFailed, TaskError
-from quorus._values import convertible, decode, encode, name_of, resolve
+from quorus._values import convertible, decode, encode, name_of, resolve, signature
 from quorus._worker.base_context import BaseContext, current_context
 from quorus._worker.context import AsyncContext, Context
 from quorus._worker.job import Blocked, Job, Reporter, Result
@@ -40,7 +37,7 @@ class Handler:
         self.function = function
         self.process = process
         self.undo = undo
-        parameters = inspect.signature(function).parameters.values()
+        parameters = signature(function).parameters.values()
         self._is_wrapped = (
             not process
             and not is_async(function)
@@ -149,9 +146,8 @@ def _output(value: object, journal: Journal) -> Result:
 
 def _raised(error: BaseException, journal: Journal) -> BaseException:
     # An `asyncio.TaskGroup` wraps the exception of its task.
-    if sys.version_info >= (3, 11):
-        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:  # noqa: F821
-            error = error.exceptions[0]
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
     if isinstance(error, Continued):
         journal.returned()
     return error

@@ -1,12 +1,10 @@
 """What the side of the user's function knows of an attempt, and how it reports back. That side may be a process."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple, Protocol, TypeAlias
+from typing import Any, Literal, NamedTuple, Protocol
 
 from quorus._durable.entries import Entry, Options, Suspension
 from quorus._errors import Cancelled, Continued, Released, TaskError
@@ -22,7 +20,7 @@ class Blocked:
     error: TaskError
 
 
-Result: TypeAlias = Payload | TaskError | Cancelled | Released | Suspension | Blocked | Continued
+type Result = Payload | TaskError | Cancelled | Released | Suspension | Blocked | Continued
 """How a function ended. Exceptions are of exactly these classes, and their details are payloads."""
 
 

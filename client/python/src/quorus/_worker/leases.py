@@ -3,11 +3,9 @@
 Times are whole nanoseconds of a monotonic clock. The conformance vectors test this module.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from quorus._proto import Message, v1
 from quorus._worker.lines import UnsentLines
@@ -78,7 +76,7 @@ class Postponed(NamedTuple):
     size: int
 
 
-Action: TypeAlias = Start | Send | Cancel | Stop | Committed | Refused | LeaveNode | Postponed
+type Action = Start | Send | Cancel | Stop | Committed | Refused | LeaveNode | Postponed
 
 
 @dataclass(slots=True)

@@ -1,7 +1,5 @@
 """The log lines of an attempt on their way to a node. They are numbered, so readers learn of each that is missing."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from quorus._proto import Message

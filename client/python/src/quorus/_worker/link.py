@@ -5,8 +5,6 @@ It pauses for at most a second after a round over all nodes, so that several rou
 grpcio passes each message between several threads, which costs more than a short task. So messages travel in batches.
 """
 
-from __future__ import annotations
-
 import queue
 import random
 import threading

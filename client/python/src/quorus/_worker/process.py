@@ -4,8 +4,6 @@ The child gets a session of its own, so that Ctrl-C reaches only the worker, and
 It ends when the worker does: otherwise it would go on without a lease.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import functools

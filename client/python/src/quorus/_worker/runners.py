@@ -1,7 +1,5 @@
 """Where functions run: on threads, on an event loop, or in child processes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

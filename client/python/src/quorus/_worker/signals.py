@@ -3,8 +3,6 @@
 A pool ends its processes with SIGTERM. With the worker's handler they would go on, and the pool would wait for ever.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -4,8 +4,6 @@ Nodes count slots, too, but may briefly send more tasks when the stream changes.
 cancellation keeps its slot. The worker then offers fewer, so that new tasks go to other workers.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 

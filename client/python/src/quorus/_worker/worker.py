@@ -1,7 +1,5 @@
 """The worker, as programs build and run it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -12,9 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent import futures
-from typing import Any, TypeVar, overload
-
-from typing_extensions import Self, Unpack
+from typing import Any, Self, Unpack, overload
 
 from quorus._client.nodes import Cluster, Connection
 from quorus._durable import compat
@@ -31,8 +27,6 @@ from quorus._worker.driver import Driver, Settings
 from quorus._worker.handler import Handler
 from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, OnFailure, undo_name
 from quorus._workflow.fields import TaskFields
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _CONCURRENCY_MAX = 100_000
 _SAME_SIGNAL_WITHIN = 0.25
@@ -109,9 +103,9 @@ class Worker:
         return self._driver.name if self._driver else self._settings.name
 
     @overload
-    def task(self, type: F, /) -> F: ...
+    def task[F: Callable[..., Any]](self, type: F, /) -> F: ...
     @overload
-    def task(
+    def task[F: Callable[..., Any]](
         self,
         type: str | None = None,
         /,
@@ -164,7 +158,7 @@ class Worker:
         if queue is not None and queue not in self._settings.queues:
             raise ConfigError(f"the queue {queue!r} is not among those of the worker")
 
-        def register(function: F) -> F:
+        def register[F: Callable[..., Any]](function: F) -> F:
             name = type if isinstance(type, str) else getattr(function, "__name__", "")
             if not name:
                 raise ConfigError(f"{name_of(function)} needs a type: worker.task('TYPE')")

@@ -1,28 +1,23 @@
 """Builds the definition of a workflow."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
-
-from typing_extensions import Self, Unpack
+from typing import Any, ClassVar, Literal, Self, Unpack
 
 from quorus._durable.entries import Options
 from quorus._values import name_of
 from quorus._workflow.expressions import Expr, Renderer, expr
 from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, Metadata, StepFields, WorkflowFields
 
-Task: TypeAlias = Callable[..., object] | str | Fields
-Needs: TypeAlias = "Sequence[Step | str | Fields]"
-Child: TypeAlias = "Workflow | Callable[..., object] | str"
-OnCrash: TypeAlias = Literal["retry", "fail"]
-OnFailure: TypeAlias = Literal["compensate", "hold"]
-S = TypeVar("S", bound="Step")
+type Task = Callable[..., object] | str | Fields
+type Needs = Sequence[Step | str | Fields]
+type Child = Workflow | Callable[..., object] | str
+type OnCrash = Literal["retry", "fail"]
+type OnFailure = Literal["compensate", "hold"]
 
 TASK_ATTRIBUTE = "__quorus_task__"
 """The attribute in which a registered function has its :class:`Declaration`."""
@@ -186,7 +181,7 @@ class Scope:
         """
         return self._append(Container(id, needs, fields, "repeat"))
 
-    def _append(self, step: S) -> S:
+    def _append[S: Step](self, step: S) -> S:
         if any(known.id == step.id for known in self._steps):
             raise ValueError(f"there is already a step with the id {step.id!r}")
         self._steps.append(step)

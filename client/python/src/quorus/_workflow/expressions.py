@@ -1,7 +1,5 @@
 """Expressions, and the conversion of Python values to the fields of a definition."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

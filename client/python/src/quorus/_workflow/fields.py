@@ -1,15 +1,13 @@
 """The fields of the workflow language, for type checkers and editors. The manual's reference describes them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, TypeAlias, TypedDict
+from typing import Any, Literal, TypedDict
 
 from quorus._workflow.expressions import Expr
 
-Duration: TypeAlias = timedelta | str
-Fields: TypeAlias = Mapping[str, Any]
+type Duration = timedelta | str
+type Fields = Mapping[str, Any]
 
 
 class Metadata(TypedDict, total=False):

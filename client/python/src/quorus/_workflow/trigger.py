@@ -1,14 +1,10 @@
 """Builds the definition of a trigger."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, TypedDict
-
-from typing_extensions import Required, Unpack
+from typing import Any, Literal, Required, TypedDict, Unpack
 
 from quorus._proto import v1
 from quorus._workflow.builder import Definition, Workflow
