@@ -6,7 +6,7 @@ set -euo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-version=1.75.0
+version=1.76.0
 if command -v buf >/dev/null; then
     buf=(buf)
 elif path=$(scripts/runtime.sh node) && PATH=$path && timeout 120 npx --yes "@bufbuild/buf@$version" --version >/dev/null 2>&1; then

@@ -86,8 +86,7 @@ suite_typescript() {
     ln -s "$root/client/typescript/node_modules" .
     node_modules/.bin/tsc --project conformance
     node_modules/.bin/tsc --project test
-    # Node.js 20 has no option to skip tests. It runs a test if the pattern fits its name, or that of its file's root.
-    node --test --test-concurrency=2 --test-reporter=spec --test-name-pattern="^(?!<root>|$planted)" test/*.test.js build/examples/*.test.mjs
+    node --test --test-concurrency=2 --test-reporter=spec --test-skip-pattern="$planted" test/*.test.js build/examples/*.test.mjs
 }
 
 suite_go() {

@@ -1,7 +1,5 @@
-// JSON with exact integers. Node.js 20 has neither `JSON.rawJSON` nor the source text in revivers, so a large integer
-// passes the native parser as a string with a prefix that no input can know.
+// JSON with exact integers.
 
-import { randomUUID } from "node:crypto";
 import { InvalidValueError } from "./errors.js";
 
 /** A JSON value. Integers that a `number` can't hold exactly are `bigint`. */
@@ -18,8 +16,6 @@ export type Serialized<T> =
   T extends object ? { [K in keyof T]: Serialized<Exclude<T[K], undefined>> | Extract<T[K], undefined> } :
   T;
 
-const PREFIX = randomUUID();
-const PREFIXED = new RegExp(`"${PREFIX}([^"]+)"`, "g");
 const SCALAR = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?/g;
 const INTEGER_MIN = -(2n ** 63n);
 const INTEGER_MAX = 2n ** 64n - 1n;
@@ -37,11 +33,8 @@ export function unicodeEscape(unit: string): string {
 /** Like `JSON.parse`, but integers beyond `Number.MAX_SAFE_INTEGER` become `bigint`. */
 export function parseJson(json: string): Json {
   if (!/\d{16}/.test(json)) return JSON.parse(json);
-  const prefixed = replaceScalars(json, (token) =>
-    /^-?[1-9]\d{15,}$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${PREFIX}${token}"` : token,
-  );
-  return JSON.parse(prefixed, (_, value: unknown) =>
-    typeof value === "string" && value.startsWith(PREFIX) ? BigInt(value.slice(PREFIX.length)) : value,
+  return JSON.parse(json, (_, value: unknown, { source = "" }) =>
+    /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? BigInt(source) : value,
   );
 }
 
@@ -52,12 +45,6 @@ export function parseJson(json: string): Json {
  * integers beyond 64 bits.
  */
 export function stringifyJson(root: unknown): string {
-  let prefixed = false;
-  const literal = (digits: string): string => {
-    prefixed = true;
-    return PREFIX + digits;
-  };
-
   function replacer(this: Record<string, unknown>, key: string, converted: unknown): unknown {
     // Some programs give `bigint` a `toJSON`. `converted` is then a string, or has lost digits.
     const original = this[key];
@@ -65,11 +52,11 @@ export function stringifyJson(root: unknown): string {
     switch (typeof value) {
       case "bigint":
         if (value < INTEGER_MIN || value > INTEGER_MAX) throw unfit(key, "an integer beyond 64 bits; use a string");
-        return literal(value.toString());
+        return JSON.rawJSON(value.toString());
       case "number":
         if (!Number.isFinite(value)) throw unfit(key, String(value));
         // Without an exponent, readers would take the rounded digits for an exact integer.
-        return Math.abs(value) > Number.MAX_SAFE_INTEGER ? literal(value.toExponential()) : value;
+        return Math.abs(value) > Number.MAX_SAFE_INTEGER ? JSON.rawJSON(value.toExponential()) : value;
       case "object": {
         if (value === null && original instanceof Date) throw unfit(key, "an invalid Date");
         const kind = Object.prototype.toString.call(value).slice("[object ".length, -1);
@@ -85,8 +72,7 @@ export function stringifyJson(root: unknown): string {
   }
 
   try {
-    const json = JSON.stringify(root, replacer) ?? "null";
-    return prefixed ? json.replace(PREFIXED, "$1") : json;
+    return JSON.stringify(root, replacer) ?? "null";
   } catch (error) {
     // The value contains itself.
     if (error instanceof TypeError) throw new InvalidValueError(error.message, { cause: error });

@@ -59,7 +59,7 @@ export class Executor implements Host {
       transferList: [port],
       execArgv: [],
     });
-    this.#thread.on("error", (cause) => {
+    this.#thread.on("error", (cause: Error) => {
       const hint = "code" in cause && /NOT_FOUND/.test(String(cause.code)) ? "; keep quorus-sdk out of the bundle" : "";
       this.#error ??= new QuorusError(`the thread that renews leases has failed: ${cause.message}${hint}`, { cause });
     });
