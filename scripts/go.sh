@@ -10,7 +10,7 @@
 #   scripts/go.sh test-install      uses the library from a module outside of the checkout
 #   scripts/go.sh program ARGS...   runs the program of the conformance suite
 #
-# Go is the one in PATH if that is 1.26 or later. Otherwise it comes from conda-forge.
+# Go is the one in PATH if that is 1.27 or later. Otherwise it comes from conda-forge.
 # The tests find quorus and quorusd in $QUORUS_PROGRAMS.
 set -euo pipefail
 unset CDPATH
@@ -29,13 +29,14 @@ done
 
 find_go() {
     local folder
-    [[ $(go env GOVERSION 2>/dev/null) =~ ^go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= 26)) && return
-    if ! folder=$("$root/scripts/conda.sh" go go 'go-nocgo=1.26'); then
-        echo "go: the library needs Go 1.26 or later" >&2
+    [[ $(go env GOVERSION 2>/dev/null) =~ ^go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= 27)) && return
+    if ! folder=$("$root/scripts/conda.sh" go go go-nocgo); then
+        echo "go: the library needs Go 1.27 or later" >&2
         exit 1
     fi
     unset GOROOT
-    export PATH=$folder:$PATH CC=${CC:-cc}
+    # If that Go is older than go.mod demands, it fetches the right one.
+    export GOTOOLCHAIN=auto PATH=$folder:$PATH CC=${CC:-cc}
 }
 
 generate() { # generate FOLDER
