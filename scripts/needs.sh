@@ -32,20 +32,20 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     curl) has curl || echo "apt-get install curl" ;;
     git) has git || echo "apt-get install git" ;;
     gitlfs) has git-lfs || echo "apt-get install git-lfs" ;;
-    go) scripts/go.sh find 2>/dev/null || echo "put Go 1.26 or later, or micromamba, into PATH, and run scripts/go.sh install" ;;
+    go) scripts/go.sh find 2>/dev/null || echo "put Go 1.27 or later, or micromamba, into PATH, and run scripts/go.sh install" ;;
     mariadb) has_mariadb || echo "apt-get install mariadb-server-core mariadb-client-core" ;;
     mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     nats) { has_nats && has python3; } || echo "apt-get install nats-server python3" ;;
-    node) scripts/runtime.sh node >/dev/null || echo "install Node.js 20.19 or later with npm, or micromamba" ;;
+    node) scripts/runtime.sh node >/dev/null || echo "install Node.js 26 or later with npm, or micromamba" ;;
     oidc) { [[ -d $npm/oidc/node_modules/oidc-provider ]] && scripts/runtime.sh node &>/dev/null; } || echo "scripts/oidc.sh" ;;
     opa) has opa || echo "scripts/opa.sh" ;;
     opentofu) has tofu || echo "scripts/conda.sh opentofu tofu opentofu" ;;
     podman) { [[ $EUID -eq 0 ]] && has podman runc busybox; } || echo "apt-get install podman runc busybox-static, and run as root" ;;
     postgres) has_postgres || echo "apt-get install postgresql" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
-    python) scripts/runtime.sh python >/dev/null || echo "install Python 3.11 or later with venv (apt-get install python3-venv), or micromamba" ;;
+    python) scripts/runtime.sh python >/dev/null || echo "install Python 3.15 or later with venv, or micromamba" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
     smtp) has_smtp || echo "apt-get install python3-aiosmtpd" ;;
     sqlite) has sqlite3 || echo "apt-get install sqlite3" ;;
@@ -81,7 +81,6 @@ install() {
     has_smtp || packages+=(python3-aiosmtpd)
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
-    python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     install_packages ${packages[@]+"${packages[@]}"}
     scripts/nextest.sh >/dev/null
     has actionlint || scripts/conda.sh actionlint actionlint actionlint >/dev/null

@@ -133,12 +133,9 @@ fi
 # Cargo links only this library, so it includes the code that writes the counts.
 if [[ ${1:-} == count ]]; then (cd "$work" && ar x "$("$compiler" -print-file-name=libgcov.a)"); fi
 ar crs "$work/librocksdb.a" "$work"/*.o
-# GCC 12 gave condition_variable::wait a new version, which RHEL 9 lacks. The old one differs only for pthread_cancel,
-# which nothing here calls.
-symbol=_ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE
-if objdump -T "$("$compiler" -print-file-name=libstdc++.so.6)" 2>/dev/null | grep "(GLIBCXX_3.4.11) *$symbol" >/dev/null; then
-    objcopy --redefine-sym "$symbol=$symbol@GLIBCXX_3.4.11" "$work/librocksdb.a"
-fi
+# The linker looks into this folder first. So the programs contain the C++ library, and start on systems with an older one.
+cxx_library=$("$compiler" -print-file-name=libstdc++.a)
+if [[ -f $cxx_library ]]; then cp "$cxx_library" "$folder/"; fi
 mv "$work/librocksdb.a" "$folder/librocksdb.a"
 rm -rf "$work"
 echo "$folder"

@@ -7,12 +7,12 @@ set -euo pipefail
 
 case ${1:-} in
 node)
-    program=npm package=nodejs=22 wanted='Node.js 20.19 or later with npm'
-    fits() { command -v npm && node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b >= 19) ? 0 : 1)'; }
+    program=npm package=nodejs=26 wanted='Node.js 26 or later with npm'
+    fits() { command -v npm && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'; }
     ;;
 python)
-    program=python3 package=python=3.12 wanted='Python 3.11 or later with venv (apt-get install python3-venv)'
-    fits() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))'; }
+    program=python3 package=python=3.15 wanted='Python 3.15 or later with venv'
+    fits() { python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))'; }
     ;;
 *)
     echo "usage: scripts/runtime.sh node | python" >&2

@@ -7,7 +7,7 @@
 # may do so. Otherwise it prints their names. With --tests, it does the same for programs that many tests call.
 set -euo pipefail
 
-rust_wanted=1.95
+rust_wanted=1.100
 mode=${1:-}
 system=$(uname -s)
 missing=()
@@ -92,11 +92,6 @@ if [[ ${CARGO_TARGET_DIR:-} == *' '* ]]; then
     exit 1
 fi
 check_rust
-# Without it, scripts/runtime.sh tries conda-forge, or tests are skipped.
-if [[ $mode == --tests ]] && ! python3 -c 'import ensurepip' 2>/dev/null; then
-    packages=(python3-venv)
-    install_missing || true
-fi
 check_system
 if ((${#missing[@]})) && install_missing; then
     check_system

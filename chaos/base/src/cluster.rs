@@ -103,9 +103,7 @@ impl Cluster {
     /// Chooses ports for a cluster of `count` nodes, without starting any.
     pub fn plan(program: &Path, folder: &Path, count: u64, flags: &[String]) -> anyhow::Result<Self> {
         let ports = free_ports(usize::try_from(count)? * 2)?;
-        let mut pairs = ports.chunks_exact(2);
-        let ports: BTreeMap<u64, (u16, u16)> =
-            (1..=count).map_while(|id| Some((id, pairs.next().and_then(|pair| Some((*pair.first()?, *pair.get(1)?)))?))).collect();
+        let ports: BTreeMap<u64, (u16, u16)> = (1..).zip(ports.as_chunks().0.iter().map(|&[first, second]| (first, second))).collect();
         Ok(Self {
             program: program.to_owned(),
             programs: BTreeMap::new(),

@@ -76,17 +76,17 @@ impl<'a> Composer<'a> {
                 let message = format!("this is not valid YAML: {}; check the indentation (spaces, no tabs) and the quotes", wrong.kind());
                 Err(error(Some(place), "", message))
             }
-            None => Ok((Event::StreamEnd, Position { line: 1, column: 1 })),
+            None => Err(error(None, "", "the file ends too early")),
         }
     }
 
     fn document(&mut self) -> Result<Value, Finding> {
         loop {
             match self.next()? {
-                (Event::StreamEnd, _) => {
+                (Event::StreamEnd { .. }, _) => {
                     return Err(error(None, "", "the file is empty; an experiment has a title, a description and a method"));
                 }
-                (Event::DocumentStart(..), _) => {
+                (Event::DocumentStart { .. }, _) => {
                     let (event, place) = self.next()?;
                     return self.value(event, place, "");
                 }
@@ -98,25 +98,25 @@ impl<'a> Composer<'a> {
     fn value(&mut self, event: Event<'a>, place: Position, pointer: &str) -> Result<Value, Finding> {
         self.places.insert(pointer.to_owned(), place);
         match event {
-            Event::Scalar(text, style, ..) => Ok(scalar(&text, style)),
-            Event::SequenceStart(..) => {
+            Event::Scalar { value, style, .. } => Ok(scalar(&value, style)),
+            Event::SequenceStart { .. } => {
                 let mut items = Vec::new();
                 loop {
                     let (event, place) = self.next()?;
-                    if event == Event::SequenceEnd {
+                    if matches!(event, Event::SequenceEnd { .. }) {
                         return Ok(Value::Array(items));
                     }
                     let pointer = join(pointer, &items.len().to_string());
                     items.push(self.value(event, place, &pointer)?);
                 }
             }
-            Event::MappingStart(..) => {
+            Event::MappingStart { .. } => {
                 let mut map = Map::new();
                 loop {
                     let (event, place) = self.next()?;
                     let key = match event {
-                        Event::MappingEnd => return Ok(Value::Object(map)),
-                        Event::Scalar(text, ..) => text.into_owned(),
+                        Event::MappingEnd { .. } => return Ok(Value::Object(map)),
+                        Event::Scalar { value, .. } => value.into_owned(),
                         _ => return Err(error(Some(place), pointer, "a key must be a text")),
                     };
                     let inner = join(pointer, &key);
@@ -130,7 +130,7 @@ impl<'a> Composer<'a> {
                     map.insert(key, value);
                 }
             }
-            Event::Alias(_) => Err(error(Some(place), pointer, "aliases (`*name`) are not part of the format; write the value out")),
+            Event::Alias { .. } => Err(error(Some(place), pointer, "aliases (`*name`) are not part of the format; write the value out")),
             _ => Err(error(Some(place), pointer, "a value is missing here")),
         }
     }
@@ -139,7 +139,7 @@ impl<'a> Composer<'a> {
 /// Converts a scalar by the JSON schema of YAML 1.2, approximately: only a scalar without quotes
 /// can be anything but text.
 fn scalar(text: &str, style: ScalarStyle) -> Value {
-    if style != ScalarStyle::Plain {
+    if !style.is_plain() {
         return Value::String(text.to_owned());
     }
     match text {

@@ -210,7 +210,7 @@ async fn connect_worker(endpoints: &[String], name: &str, runs: &Runs, workers: 
 
 async fn start_runs(client: Client, workflow: String, min_revision: u64, runs: Runs) {
     let mut ticks = interval(START_EVERY);
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         ticks.tick().await;
         let (client, runs, run_id) = (client.clone(), runs.clone(), format!("{workflow}-{number}"));
         let request = v1::StartRunRequest { workflow: workflow.clone(), run_id: run_id.clone(), min_revision, ..Default::default() };

@@ -1,23 +1,23 @@
 //! Parts that several sections use: tables, texts with commands, and embedded JSON.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 /// Serialises a value as JSON for the inside of a script element. The result can't end the element
 /// or begin a comment.
-pub fn json(value: &impl Serialize) -> Markup {
+pub fn json(value: &impl Serialize) -> Html {
     let text = serde_json::to_string(value).unwrap_or_else(|_| "null".to_owned());
     let text = text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
-    PreEscaped(text.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029"))
+    Html::from_already_escaped(text.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029"))
 }
 
 /// A text as markup.
-pub fn text(text: impl AsRef<str>) -> Markup {
+pub fn text(text: impl AsRef<str>) -> Html {
     html! { (text.as_ref()) }
 }
 
 /// A text whose parts in backticks are shown as code.
-pub fn with_code(text: &str) -> Markup {
+pub fn with_code(text: &str) -> Html {
     html! {
         @for (position, part) in text.split('`').enumerate() {
             @if position % 2 == 1 { code { (part) } } @else { (part) }
@@ -26,7 +26,7 @@ pub fn with_code(text: &str) -> Markup {
 }
 
 /// A table. Screen readers announce the caption.
-pub fn table(caption: &str, headers: &[&str], rows: impl IntoIterator<Item = Vec<Markup>>) -> Markup {
+pub fn table(caption: &str, headers: &[&str], rows: impl IntoIterator<Item = Vec<Html>>) -> Html {
     html! {
         div.scroll {
             // On a narrow screen, the rows of a table with few columns are shown as cards. Wider tables are scrolled.
@@ -38,7 +38,7 @@ pub fn table(caption: &str, headers: &[&str], rows: impl IntoIterator<Item = Vec
                         tr {
                             // A card leaves out empty cells.
                             @for (cell, header) in row.iter().zip(headers) {
-                                @if cell.0.is_empty() { td {} } @else { td data-label=(header) { div { (cell) } } }
+                                @if is_empty(cell) { td {} } @else { td data-label=(header) { div { (cell) } } }
                             }
                         }
                     }
@@ -49,13 +49,13 @@ pub fn table(caption: &str, headers: &[&str], rows: impl IntoIterator<Item = Vec
 }
 
 /// A table of names and values, without the rows whose value is empty.
-pub fn pairs(caption: &str, rows: &[(impl AsRef<str>, Markup)]) -> Markup {
+pub fn pairs(caption: &str, rows: &[(impl AsRef<str>, Html)]) -> Html {
     html! {
         div.scroll {
             table.pairs {
                 caption { (caption) }
                 tbody {
-                    @for (name, value) in rows.iter().filter(|(_, value)| !value.0.is_empty()) {
+                    @for (name, value) in rows.iter().filter(|(_, value)| !is_empty(value)) {
                         tr { th scope="row" { (name.as_ref()) } td { (value) } }
                     }
                 }
@@ -64,14 +64,18 @@ pub fn pairs(caption: &str, rows: &[(impl AsRef<str>, Markup)]) -> Markup {
     }
 }
 
+fn is_empty(html: &Html) -> bool {
+    html.clone().into_string().is_empty()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn nothing_from_outside_can_become_markup() {
-        assert_eq!(with_code("<a> `<b>`").0, "&lt;a&gt; <code>&lt;b&gt;</code>");
-        let hidden = json(&["</script><!--", "\u{2028}"]).0;
+        assert_eq!(with_code("<a> `<b>`").into_string(), "&lt;a&gt; <code>&lt;b&gt;</code>");
+        let hidden = json(&["</script><!--", "\u{2028}"]).into_string();
         assert!(!hidden.contains('<') && !hidden.contains('\u{2028}'), "{hidden}");
         assert_eq!(serde_json::from_str::<Vec<String>>(&hidden).unwrap(), ["</script><!--", "\u{2028}"]);
     }

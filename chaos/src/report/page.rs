@@ -1,6 +1,6 @@
 //! Assembles the HTML page.
 
-use maud::{DOCTYPE, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use serde_json::{Value, json};
 
 use super::{
@@ -29,10 +29,10 @@ pub fn render(material: &Material, summary: &Summary) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="Content-Security-Policy" content=(POLICY);
                 title { (sections::word(summary.verdict)) ": " (material.title()) }
-                style { (PreEscaped(include_str!("style.css"))) }
+                style { (Html::from_already_escaped_const(include_str!("style.css"))) }
             }
             body {
-                (PreEscaped(timeline::PATTERNS))
+                (Html::from_already_escaped_const(timeline::PATTERNS))
                 main {
                     (page.first_screen())
                     (page.invariants())
@@ -44,7 +44,7 @@ pub fn render(material: &Material, summary: &Summary) -> String {
                     (page.setup())
                 }
                 script type="application/json" id="data" { (embed(&data(&series, &runs))) }
-                script { (PreEscaped(include_str!("script.js"))) }
+                script { (Html::from_already_escaped_const(include_str!("script.js"))) }
             }
         }
     };

@@ -5,7 +5,7 @@ mod first_screen;
 mod judged;
 mod setup;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     html::{pairs, text},
@@ -43,10 +43,10 @@ pub fn word(verdict: &str) -> &'static str {
 
 impl Page<'_> {
     /// The experiment: its question, its hypothesis, its activities and its limits.
-    pub fn what_was_asked(&self) -> Markup {
+    pub fn what_was_asked(&self) -> Html {
         let (experiment, journal, day) = (&self.material.experiment, self.material.journal.as_ref(), &self.material.about.game_day);
         if experiment.is_null() {
-            return Markup::default();
+            return Html::default();
         }
         let mut rows = Vec::new();
         if let Some(title) = experiment["steady-state-hypothesis"]["title"].as_str() {
@@ -75,10 +75,10 @@ impl Page<'_> {
     }
 
     /// The viewer for single runs.
-    pub fn runs(&self) -> Markup {
+    pub fn runs(&self) -> Html {
         let (shown, total) = (self.runs.list.len() as u64, self.runs.total as u64);
         if shown == 0 {
-            return Markup::default();
+            return Html::default();
         }
         html! {
             section {
@@ -111,14 +111,14 @@ impl Page<'_> {
     }
 }
 
-fn held(state: Option<&SteadyState>) -> Markup {
+fn held(state: Option<&SteadyState>) -> Html {
     text(match state {
         None => "not tested".to_owned(),
         Some(state) => state.trouble().map_or_else(|| "✓ held".to_owned(), |why| format!("✗ did not hold ({why})")),
     })
 }
 
-fn activities(runs: &[Run]) -> Markup {
+fn activities(runs: &[Run]) -> Html {
     html! {
         @for run in runs {
             div {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_check::record::Fault;
 
 use super::{
@@ -77,7 +77,7 @@ struct Canvas<'a> {
 }
 
 /// Draws the timeline of a series with buckets. Without calls, their lanes are left out.
-pub fn draw(series: &Series) -> Markup {
+pub fn draw(series: &Series) -> Html {
     let (canvas, rows, has_calls) = (Canvas { series }, rows(&series.bands), series.operations > 0);
     let rate_top = 22.0 + if rows.is_empty() { 0.0 } else { ROW * rows.len() as f64 + SPACE };
     let latency_top = rate_top + RATE + SPACE;
@@ -142,7 +142,7 @@ impl Canvas<'_> {
         count as f64 * 1_000_000.0 / self.series.bucket_us as f64
     }
 
-    fn faults(&self, rows: &BTreeMap<String, Vec<&Band>>, top: f64) -> Markup {
+    fn faults(&self, rows: &BTreeMap<String, Vec<&Band>>, top: f64) -> Html {
         html! {
             (lane("Faults, by target", top, ROW * rows.len() as f64))
             @for (number, (target, bands)) in rows.iter().enumerate() {
@@ -154,7 +154,7 @@ impl Canvas<'_> {
     }
 
     /// Draws the faults of one target. A name is drawn beside its bar if it covers no other name there.
-    fn row(&self, bands: &[&Band], y: f64) -> Markup {
+    fn row(&self, bands: &[&Band], y: f64) -> Html {
         let mut free_from = LEFT;
         let bars = bands.iter().map(|band| {
             let name = band.name();
@@ -184,7 +184,7 @@ impl Canvas<'_> {
         html! { @for bar in bars { (bar) } }
     }
 
-    fn rate(&self, top: f64) -> Markup {
+    fn rate(&self, top: f64) -> Html {
         let ended = |bucket: &Bucket| bucket.ok + bucket.fail + bucket.info;
         let most = ceiling(self.per_second(self.series.buckets.iter().map(ended).max().unwrap_or(0)));
         let height = |count: u64| self.per_second(count) / most * RATE;
@@ -206,7 +206,7 @@ impl Canvas<'_> {
     }
 
     /// Draws the gaps. The longest come first. A label that would cover another one is left out; the table has all gaps.
-    fn gaps(&self, y: f64) -> Markup {
+    fn gaps(&self, y: f64) -> Html {
         let mut named: Vec<(f64, f64)> = Vec::new();
         let gaps = self.series.gaps.iter().filter(|gap| gap.to_us - gap.from_us >= GAP_MIN_US).map(|gap| {
             let (from, to, text) = (self.x(gap.from_us), self.x(gap.to_us), format!("gap {}", span(gap.to_us - gap.from_us)));
@@ -223,7 +223,7 @@ impl Canvas<'_> {
         html! { @for gap in gaps { (gap) } }
     }
 
-    fn latency(&self, top: f64) -> Markup {
+    fn latency(&self, top: f64) -> Html {
         let series = self.series;
         let slowest = series.points.iter().map(|point| point.took_us).max().unwrap_or(0).max(1_000) as f64;
         // The scale has the powers of ten of microseconds.
@@ -262,7 +262,7 @@ impl Canvas<'_> {
         }
     }
 
-    fn begun(&self, top: f64) -> Markup {
+    fn begun(&self, top: f64) -> Html {
         let most = ceiling(self.per_second(self.series.buckets.iter().map(|bucket| bucket.begun).max().unwrap_or(0)));
         let step = |bucket: &Bucket| {
             let (from, to) = self.edges(bucket);
@@ -276,7 +276,7 @@ impl Canvas<'_> {
         }
     }
 
-    fn axis(&self, bottom: f64, top: f64) -> Markup {
+    fn axis(&self, bottom: f64, top: f64) -> Html {
         let whole = (self.series.to_us - self.series.from_us) as f64 / 1_000_000.0;
         let step = [0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0];
         let step = step.into_iter().find(|step| whole / step <= 14.0).unwrap_or(7200.0);
@@ -290,25 +290,25 @@ impl Canvas<'_> {
     }
 }
 
-fn rect(class: &str, (x, y): (f64, f64), (width, height): (f64, f64)) -> Markup {
+fn rect(class: &str, (x, y): (f64, f64), (width, height): (f64, f64)) -> Html {
     html! { rect class=(class) x=(format!("{x:.1}")) y=(format!("{y:.1}")) width=(format!("{width:.1}")) height=(format!("{height:.1}")) {} }
 }
 
-fn label(class: &str, (x, y): (f64, f64), words: &str) -> Markup {
+fn label(class: &str, (x, y): (f64, f64), words: &str) -> Html {
     html! { text class=(class) x=(format!("{x:.1}")) y=(format!("{y:.1}")) { (words) } }
 }
 
 /// Draws the title and the frame of a lane.
-fn lane(name: &str, top: f64, height: f64) -> Markup {
+fn lane(name: &str, top: f64, height: f64) -> Html {
     html! { (label("lane", (LEFT, top - 6.0), name)) (rect("frame", (LEFT, top), (WIDTH - LEFT - RIGHT, height))) }
 }
 
-fn grid_line(y: f64, value: &str) -> Markup {
+fn grid_line(y: f64, value: &str) -> Html {
     html! { path.grid d=(format!("M{LEFT} {y:.1}H{:.1}", WIDTH - RIGHT)) {} (label("tick end", (LEFT - 6.0, y + 4.0), value)) }
 }
 
 /// Draws grid lines with labels at zero, at the half and at the full scale.
-fn scale(top: f64, height: f64, most: f64) -> Markup {
+fn scale(top: f64, height: f64, most: f64) -> Html {
     html! { @for part in [0.0, 0.5, 1.0] { (grid_line(top + height - height * part, &tick(most * part))) } }
 }
 

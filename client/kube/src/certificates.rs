@@ -36,7 +36,7 @@ pub(crate) fn client(mut config: Config) -> Result<Client, Failure> {
     if let Some(trusted) = config.root_cert.clone().filter(|_| !config.accept_invalid_certs) {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned().map(CertificateDer::from));
-        let usual = WebPkiServerVerifier::builder(Arc::new(roots)).build()?;
+        let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), tls.crypto_provider().clone()).build()?;
         tls.dangerous().set_certificate_verifier(Arc::new(OrTrustedItself { trusted, usual }));
     }
     let mut connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only();

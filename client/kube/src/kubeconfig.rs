@@ -64,7 +64,7 @@ fn is_direct(server: &Uri, no_proxy: &str) -> bool {
     let mut entries: Vec<_> = no_proxy.split(',').map(str::trim).map(without_port).collect();
     entries.extend(["localhost", "127.0.0.0/8", "::1"].map(str::to_owned));
     entries.iter().any(|entry| entry == "*")
-        || Matcher::builder().all("http://proxy").no(entries.join(",")).build().intercept(server).is_none()
+        || Matcher::builder().all("http://proxy").no(entries.join(",")).build_lossy().intercept(server).is_none()
 }
 
 /// Removes the entries of `NO_PROXY` for which `kube` would refuse the whole kubeconfig. kubectl skips them.

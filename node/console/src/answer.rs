@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use data_encoding::HEXLOWER;
-use maud::{Markup, html};
+use maud::{Html, html};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
@@ -20,7 +20,7 @@ const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; f
 #[derive(Clone, Debug)]
 pub(super) struct Page {
     pub(super) title: String,
-    pub(super) body: Markup,
+    pub(super) body: Html,
     /// The ETag of the page. `None` to use a hash of the page.
     pub(super) version: Option<String>,
     /// The entry of the menu to which the page belongs. `None` for the one with the page's title.
@@ -28,7 +28,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    pub(super) fn new(title: impl Into<String>, body: Markup) -> Self {
+    pub(super) fn new(title: impl Into<String>, body: Html) -> Self {
         Self { title: title.into(), body, version: None, under: None }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use quorus_text as text;
 use quorus_views::report::millis;
@@ -79,7 +79,7 @@ pub(crate) fn percentile(values: impl IntoIterator<Item = i64>, share: usize) ->
 }
 
 /// Explains the marks of a chart. Each entry has the classes of a mark and its meaning.
-pub(crate) fn legend<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+pub(crate) fn legend<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Html {
     html! { ul class="chart-legend" aria-label="Legend" { @for (class, words) in entries { li { i class=(class) {} (words) } } } }
 }
 

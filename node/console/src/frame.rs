@@ -4,7 +4,7 @@ use axum::{
     http::header,
     response::{IntoResponse as _, Response},
 };
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::{
     answer::{Page, Refusal},
@@ -53,7 +53,7 @@ const KEYS: &[(&str, &str)] = &[
 ];
 
 /// Builds a whole page. `visitor` is the visitor's name. With `has_session`, there is a button for logging out.
-pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Page) -> Markup {
+pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Page) -> Html {
     let elsewhere = params.elsewhere();
     // The first page lists the problems of all namespaces, so its search must find them.
     let searched = if page.title == "Now" { elsewhere.in_namespace(ALL_NAMESPACES) } else { elsewhere.clone() };
@@ -69,7 +69,7 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                 script type="module" src=(assets::address("main.js")) {}
             }
             body {
-                (PreEscaped(assets::SYMBOLS))
+                (Html::from_already_escaped_const(assets::SYMBOLS))
                 a class="skip" href="#main" { "Skip to content" }
                 header class="top" {
                     a class="product" href=(elsewhere.link("")) { img src=(assets::address("icon.svg")) alt="" width="24" height="24"; "Quorus" }
@@ -110,7 +110,7 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
 }
 
 /// The choice of the namespace. It leads to the list that the page belongs to, and the list of runs keeps its filter.
-fn chooser(params: &Params, page: &Page) -> Markup {
+fn chooser(params: &Params, page: &Page) -> Html {
     let entry = MENU.iter().flat_map(|(_, entries)| *entries).find(|(_, title, _)| *title == page.menu());
     let address = Params::default().link(entry.map_or("", |(address, ..)| address));
     let kept = html! {

@@ -8,7 +8,7 @@ mod question;
 mod refusal;
 mod subject;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 use quorus_text as text;
 use tonic::Status;
@@ -21,7 +21,7 @@ pub(super) use self::{
 use crate::{
     answer::fingerprint,
     params::Params,
-    parts::{icon, with_code},
+    parts::{Fragment as _, icon, with_code},
     visitor::Visitor,
 };
 
@@ -39,7 +39,7 @@ pub(super) struct Offer {
     /// What the change does, as one sentence.
     pub(super) about: &'static str,
     /// What it does to this subject, in detail.
-    pub(super) effects: Markup,
+    pub(super) effects: Html,
     /// The fields of the dialog, without the reason.
     pub(super) questions: Vec<Question>,
     /// Hidden fields that only this change has.
@@ -125,7 +125,7 @@ impl Offer {
     }
 
     /// The button that sends the form.
-    fn submit(&self, skips_checks: bool) -> Markup {
+    fn submit(&self, skips_checks: bool) -> Html {
         html! {
             button name="change" value=(self.change) class=(if self.look == Look::Danger { "primary danger" } else { "primary" })
                 formnovalidate[skips_checks] { (self.or_label(&self.confirm)) }
@@ -141,15 +141,15 @@ pub(super) struct Offers {
     /// Hidden fields of each form.
     pub(super) fields: Vec<(&'static str, String)>,
     /// Fields that all changes share. With these, the form is always [in the page](Offers::in_page).
-    pub(super) questions: Markup,
+    pub(super) questions: Html,
     pub(super) offers: Vec<Offer>,
 }
 
 impl Offers {
     /// Shows the buttons with their dialogs. If `why_not` gives a reason why the visitor can't use them, one button
     /// leads to the reason and the commands.
-    pub(super) fn show(&self, why_not: Option<&str>) -> Markup {
-        if !self.questions.0.is_empty() {
+    pub(super) fn show(&self, why_not: Option<&str>) -> Html {
+        if !self.questions.is_empty() {
             return self.in_page(why_not);
         }
         let (denied, allowed): (Vec<_>, Vec<_>) = self.offers.iter().partition(|offer| why_not.is_some() || offer.why_not.is_some());
@@ -178,11 +178,11 @@ impl Offers {
     }
 
     /// Shows one form for all changes, without a dialog. This is for pages that exist to ask for the change.
-    pub(super) fn in_page(&self, why_not: Option<&str>) -> Markup {
+    pub(super) fn in_page(&self, why_not: Option<&str>) -> Html {
         if let Some(why) = why_not {
             return html! { div class="asking" { (commands(why, &self.offers.iter().collect::<Vec<_>>())) } };
         }
-        let Some(strictest) = self.offers.iter().max_by_key(|offer| offer.needs_reason) else { return Markup::default() };
+        let Some(strictest) = self.offers.iter().max_by_key(|offer| offer.needs_reason) else { return Html::default() };
         html! {
             form class="asking" method="post" action=(self.address) {
                 (self.hidden(strictest))
@@ -204,7 +204,7 @@ impl Offers {
         format!("{}-{}", offer.change, fingerprint(format!("{} {}", self.address, offer.command).as_bytes()))
     }
 
-    fn button(&self, offer: &Offer) -> Markup {
+    fn button(&self, offer: &Offer) -> Html {
         let (label, about) = (capital(&offer.label), sentence(offer.about));
         html! {
             @match &offer.page {
@@ -214,7 +214,7 @@ impl Offers {
         }
     }
 
-    fn hidden(&self, offer: &Offer) -> Markup {
+    fn hidden(&self, offer: &Offer) -> Html {
         let typed: Vec<_> = offer.asked().iter().filter(|question| !question.is_check()).map(Question::name).collect();
         html! {
             @for (name, value) in self.fields.iter().chain(&offer.fields) { input type="hidden" name=(name) value=(value); }
@@ -222,7 +222,7 @@ impl Offers {
         }
     }
 
-    fn form(&self, offer: &Offer) -> Markup {
+    fn form(&self, offer: &Offer) -> Html {
         let asked = offer.asked();
         // A checkbox does not get the focus: a typed space would change it.
         let focused = asked.iter().position(|question| !question.is_check());
@@ -243,7 +243,7 @@ impl Offers {
     }
 }
 
-fn dialog(id: &str, title: &str, content: &Markup) -> Markup {
+fn dialog(id: &str, title: &str, content: &Html) -> Html {
     html! {
         dialog id=(id) class="offer" popover aria-label=(title) {
             div class="title" {
@@ -256,14 +256,14 @@ fn dialog(id: &str, title: &str, content: &Markup) -> Markup {
 }
 
 /// A button that opens a list of buttons or links.
-fn menu(id: &str, label: &str, entries: &Markup) -> Markup {
+fn menu(id: &str, label: &str, entries: &Html) -> Html {
     html! {
         button type="button" class="opens-menu" popovertarget=(id) data-offer="more" { (label) (icon("down")) }
         div id=(id) class="offer-menu" popover { (entries) }
     }
 }
 
-fn commands(why: &str, offers: &[&Offer]) -> Markup {
+fn commands(why: &str, offers: &[&Offer]) -> Html {
     html! {
         p class="quiet" { (with_code(why)) }
         ul class="commands" { @for offer in offers { li { (sentence(offer.about)) (command_line(&offer.command, &offer.asked())) } } }
@@ -282,7 +282,7 @@ pub(super) fn sentence(text: &str) -> String {
 }
 
 /// A menu for changing all runs that a filter finds. Each change has a name and a description.
-pub(super) fn for_all(params: &Params, filter: &str, changes: impl IntoIterator<Item = (&'static str, &'static str)>) -> Markup {
+pub(super) fn for_all(params: &Params, filter: &str, changes: impl IntoIterator<Item = (&'static str, &'static str)>) -> Html {
     for_all_of("Change all", params, filter, changes)
 }
 
@@ -292,7 +292,7 @@ pub(super) fn for_all_of(
     params: &Params,
     filter: &str,
     changes: impl IntoIterator<Item = (&'static str, &'static str)>,
-) -> Markup {
+) -> Html {
     let link = |change: &str| params.elsewhere().with("change", change).with("filter", filter).link("bulk");
     let entries = html! { @for (change, about) in changes { a href=(link(change)) { (capital(change)) small { (about) } } } };
     html! { div class="offers" { (menu(&format!("all-{}", fingerprint(label.as_bytes())), label, &entries)) } }
@@ -382,8 +382,8 @@ pub(super) fn in_namespace(params: &Params) -> String {
 
 /// The text of markup without its tags, as people read it.
 #[cfg(test)]
-pub(super) fn words(markup: &Markup) -> String {
-    let text: String = markup.0.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect();
+pub(super) fn words(markup: &Html) -> String {
+    let text: String = markup.source().split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect();
     text.replace("&quot;", "\"").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
 }
 
@@ -419,8 +419,12 @@ mod tests {
     #[test]
     fn visitors_get_commands_for_the_changes_that_they_may_not_make() {
         let shown = offers().show(Some("This console is read-only."));
-        assert!(words(&shown).contains("read-only") && words(&shown).contains("quorus deadletters discard r --reason TEXT"), "{}", shown.0);
-        assert!(!shown.0.contains("<form"), "{}", shown.0);
+        assert!(
+            words(&shown).contains("read-only") && words(&shown).contains("quorus deadletters discard r --reason TEXT"),
+            "{}",
+            shown.source()
+        );
+        assert!(!shown.source().contains("<form"), "{}", shown.source());
         let mut some = offers();
         some.offers[1].why_not = Some("no role".to_owned());
         let text = some.show(None).into_string();

@@ -1,6 +1,6 @@
 //! Parts that several pages have: blocks, tables, figures, statuses and times.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use quorus_proto::v1::{Principal, RunStatus, StepStatus};
 use quorus_text as text;
@@ -60,42 +60,57 @@ impl Tone {
         }
     }
 
-    pub(super) fn icon(self) -> Markup {
+    pub(super) fn icon(self) -> Html {
         icon(self.symbol())
     }
 }
 
 /// An icon of `assets/symbols.svg`, in the colour of the text. Screen readers skip it.
-pub(super) fn icon(name: &str) -> Markup {
+pub(super) fn icon(name: &str) -> Html {
     html! { svg class="icon" aria-hidden="true" { use href={ "#i-" (name) } {} } }
 }
 
+/// Reads HTML without consuming it, which maud does not offer.
+pub(crate) trait Fragment {
+    fn source(&self) -> String;
+
+    fn is_empty(&self) -> bool {
+        self.source().is_empty()
+    }
+}
+
+impl Fragment for Html {
+    fn source(&self) -> String {
+        self.clone().into_string()
+    }
+}
+
 /// The first row of a page: its title, and its buttons.
-pub(super) fn heading(title: &str, actions: &Markup) -> Markup {
-    html! { div class="heading" { h1 { (title) } @if !actions.0.is_empty() { div class="actions" { (actions) } } } }
+pub(super) fn heading(title: &str, actions: &Html) -> Html {
+    html! { div class="heading" { h1 { (title) } @if !actions.is_empty() { div class="actions" { (actions) } } } }
 }
 
 /// A block of a page. The script replaces each block by itself when its content has changed, so `id` must be unique.
-pub(super) fn block(id: &str, title: &str, content: &Markup) -> Markup {
+pub(super) fn block(id: &str, title: &str, content: &Html) -> Html {
     updated_block(true, id, title, content)
 }
 
 /// Like [`block`]. The script requests a page again only if it has a block for which `is_live` is true.
-pub(super) fn updated_block(is_live: bool, id: &str, title: &str, content: &Markup) -> Markup {
+pub(super) fn updated_block(is_live: bool, id: &str, title: &str, content: &Html) -> Html {
     html! { section id=(id) data-live[is_live] { h2 { (title) } (content) } }
 }
 
 /// The summary at the top of a page: a few words in a frame, and the reasons.
-pub(super) fn verdict(tone: Tone, words: &str, reasons: &[Markup]) -> Markup {
+pub(super) fn verdict(tone: Tone, words: &str, reasons: &[Html]) -> Html {
     framed(tone, words, reasons, true)
 }
 
 /// Like [`verdict`], for a page that is not updated automatically.
-pub(super) fn result(tone: Tone, words: &str, reasons: &[Markup]) -> Markup {
+pub(super) fn result(tone: Tone, words: &str, reasons: &[Html]) -> Html {
     framed(tone, words, reasons, false)
 }
 
-fn framed(tone: Tone, words: &str, reasons: &[Markup], is_live: bool) -> Markup {
+fn framed(tone: Tone, words: &str, reasons: &[Html], is_live: bool) -> Html {
     html! {
         section id="verdict" class={ "verdict " (tone.class()) } data-live[is_live] {
             strong { (tone.icon()) (words) }
@@ -105,8 +120,8 @@ fn framed(tone: Tone, words: &str, reasons: &[Markup], is_live: bool) -> Markup 
 }
 
 /// A form for the parameter `field`, which filters a page. The key `/` moves the focus to it. `help` can be empty.
-pub(super) fn search(params: &Params, page: &str, field: &str, (label, example): (&str, &str), help: &Markup) -> Markup {
-    let has_help = !help.0.is_empty();
+pub(super) fn search(params: &Params, page: &str, field: &str, (label, example): (&str, &str), help: &Html) -> Html {
+    let has_help = !help.is_empty();
     html! {
         form class="choose" action=(page) {
             @for (name, value) in params.except(&[field, "page"]) { input type="hidden" name=(name) value=(value); }
@@ -120,12 +135,12 @@ pub(super) fn search(params: &Params, page: &str, field: &str, (label, example):
 }
 
 /// Boxes with a number and its name.
-pub(super) fn facts(facts: &[(Markup, impl AsRef<str>)]) -> Markup {
+pub(super) fn facts(facts: &[(Html, impl AsRef<str>)]) -> Html {
     html! { ul class="facts" { @for (value, name) in facts { li { b { (value) } (name.as_ref()) } } } }
 }
 
 /// A table. Screen readers announce the caption. The first link of each row can be reached with the keys j and k.
-pub(super) fn table(caption: &str, headers: &[&str], rows: &[Vec<Markup>]) -> Markup {
+pub(super) fn table(caption: &str, headers: &[&str], rows: &[Vec<Html>]) -> Html {
     // On a narrow screen, the rows of a table with few columns are shown as cards. Wider tables are scrolled.
     let class = if (3..=7).contains(&headers.len()) { "cards" } else { "wide" };
     html! {
@@ -144,12 +159,12 @@ pub(super) fn table(caption: &str, headers: &[&str], rows: &[Vec<Markup>]) -> Ma
 }
 
 /// A table of names and values. Pairs without a value are left out.
-pub(super) fn pairs(caption: &str, pairs: Vec<(&str, Markup)>) -> Markup {
+pub(super) fn pairs(caption: &str, pairs: Vec<(&str, Html)>) -> Html {
     html! {
         table class="pairs" {
             caption { (caption) }
             tbody {
-                @for (name, value) in pairs.iter().filter(|(_, value)| !value.0.is_empty()) {
+                @for (name, value) in pairs.iter().filter(|(_, value)| !value.is_empty()) {
                     tr { th scope="row" { (name) } td { (value) } }
                 }
             }
@@ -158,7 +173,7 @@ pub(super) fn pairs(caption: &str, pairs: Vec<(&str, Markup)>) -> Markup {
 }
 
 /// A word with the icon and the colour of its tone.
-pub(super) fn badge(tone: Tone, word: &str) -> Markup {
+pub(super) fn badge(tone: Tone, word: &str) -> Html {
     html! { span class={ "badge " (tone.class()) } { (tone.icon()) (word) } }
 }
 
@@ -187,38 +202,38 @@ pub(super) fn step_tone(status: StepStatus) -> Tone {
     }
 }
 
-pub(super) fn run_badge(status: RunStatus) -> Markup {
+pub(super) fn run_badge(status: RunStatus) -> Html {
     badge(run_tone(status), &quorus_views::states::run_status(status))
 }
 
 /// A point in time. The script replaces it by its age, such as `5m ago`, so the words around it must fit both.
-pub(super) fn when(time: Option<&Timestamp>) -> Markup {
+pub(super) fn when(time: Option<&Timestamp>) -> Html {
     html! { @if time.is_some() { time datetime=(text::time(time).replace(' ', "T")) { (zone::time(time)) } } }
 }
 
 /// A point in time in the zone that the visitor has chosen, with its label.
-pub(super) fn moment(time: Option<&Timestamp>) -> Markup {
+pub(super) fn moment(time: Option<&Timestamp>) -> Html {
     html! { (zone::time(time)) }
 }
 
 /// How long something took. If it has not ended, the script shows the time since its begin.
-pub(super) fn duration(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Markup {
+pub(super) fn duration(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Html {
     match text::between(from, to) {
         Some(span) => html! { (text::span(span)) },
         None if to.is_none() && from.is_some() => {
             html! { time data-going datetime=(text::time(from).replace(' ', "T")) { "since " (zone::time(from)) } }
         }
-        None => Markup::default(),
+        None => Html::default(),
     }
 }
 
 /// Who paused a schedule, a trigger or a queue, or drained a worker, when and why.
-pub(super) fn switched(since: Option<&Timestamp>, by: Option<&Principal>, reason: &str) -> Markup {
+pub(super) fn switched(since: Option<&Timestamp>, by: Option<&Principal>, reason: &str) -> Html {
     html! { "by " (by.map_or("", |by| &by.subject)) " " (when(since)) @if !reason.is_empty() { ": " (reason) } }
 }
 
 /// Links to the first and the next part of a list on a page. `field` is the parameter with the page token.
-pub(super) fn pages(params: &Params, (page, field): (&str, &str), next: &str, (first, more): (&str, &str)) -> Markup {
+pub(super) fn pages(params: &Params, (page, field): (&str, &str), next: &str, (first, more): (&str, &str)) -> Html {
     html! {
         div class="pages" {
             @if !params.get(field).is_empty() { a class="button" href=(params.with(field, "").link(page)) { (first) } }
@@ -228,19 +243,19 @@ pub(super) fn pages(params: &Params, (page, field): (&str, &str), next: &str, (f
 }
 
 /// Says how many entries of a list did not fit into the answer of the API.
-pub(super) fn left_out(count: u32) -> Markup {
+pub(super) fn left_out(count: u32) -> Html {
     html! { @if count > 0 { p class="quiet" { (count) " more are left out." } } }
 }
 
 /// A note in place of a part of the page that could not be read.
-pub(super) fn missing(status: &Status) -> Markup {
+pub(super) fn missing(status: &Status) -> Html {
     // A missing permission is no fault.
     let class = if status.code() == tonic::Code::PermissionDenied { "quiet" } else { "unsure" };
     html! { p class=(class) { "This part can't be shown: " (with_code(status.message())) } }
 }
 
 /// A message in which backticks enclose code.
-pub(super) fn with_code(message: &str) -> Markup {
+pub(super) fn with_code(message: &str) -> Html {
     if message.matches('`').count() % 2 == 1 {
         return html! { (message) };
     }
@@ -252,12 +267,12 @@ pub(super) fn is_web_address(text: &str) -> bool {
 }
 
 /// A link to another site, such as a runbook. Texts that are no HTTP addresses stay texts.
-pub(super) fn web_link(address: &str) -> Markup {
+pub(super) fn web_link(address: &str) -> Html {
     html! { @if is_web_address(address) { a href=(address) rel="noreferrer" { (address) } } @else { (address) } }
 }
 
 /// A plain text, as a table cell or a reason.
-pub(super) fn plain(text: &str) -> Markup {
+pub(super) fn plain(text: &str) -> Html {
     html! { (text) }
 }
 

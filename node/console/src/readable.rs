@@ -209,6 +209,7 @@ fn with_directions(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::Fragment as _;
 
     /// A text with brackets in place of the isolates.
     fn shown(text: &str) -> String {
@@ -259,6 +260,6 @@ mod tests {
             format!(r#"<input value="{text}" title="{plain}"><textarea>{text}</textarea><option value="{text}">{plain}</option>"#),
             format!(r#"<svg><text>{plain}</text></svg><p><bdi dir="ltr">a<bdi class="escaped">\u202e</bdi></bdi></p>"#),
         ];
-        assert_eq!(html(&page.0), expected.concat());
+        assert_eq!(html(&page.source()), expected.concat());
     }
 }

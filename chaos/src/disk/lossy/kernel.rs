@@ -4,18 +4,12 @@
 //! attributes each time, passes writes on at once (no write-back cache), and drops the cached pages
 //! of a file when it is opened.
 
-use std::{
-    ffi::OsStr,
-    io,
-    sync::Arc,
-    thread,
-    time::{Duration, SystemTime},
-};
+use std::{ffi::OsStr, io, sync::Arc, thread, time::Duration};
 
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenAccMode, OpenFlags, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode, OpenAccMode,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
+    ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use parking_lot::Mutex;
 
@@ -26,8 +20,6 @@ const TTL: Duration = Duration::ZERO;
 const BLOCK: u64 = 4096;
 /// The reported size of a disk without a limit, in bytes.
 const LENGTH: u64 = 1 << 40;
-/// `FALLOC_FL_KEEP_SIZE` of Linux.
-const FALLOCATE_KEEP_SIZE: i32 = 1;
 
 /// Answers the kernel's requests from a volume.
 pub(super) struct Kernel {
@@ -110,41 +102,46 @@ impl Filesystem for Kernel {
         }
     }
 
-    fn setattr(
-        &self,
-        _: &Request,
-        ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<fuser::BsdFileFlags>,
-        reply: ReplyAttr,
-    ) {
+    fn setattr(&self, _: &Request, ino: INodeNo, changes: SetAttr, _: Option<FileHandle>, _: bool, reply: ReplyAttr) {
         let mut volume = self.volume.lock();
-        let changed = size.map_or(Ok(()), |size| volume.resize(ino.0, size));
-        let changed = changed.and_then(|()| mode.map_or(Ok(()), |mode| volume.set_mode(ino.0, mode)));
+        let changed = changes.size.map_or(Ok(()), |size| volume.resize(ino.0, size));
+        let changed = changed.and_then(|()| changes.mode.map_or(Ok(()), |mode| volume.set_mode(ino.0, mode.bits().into())));
         match changed.and_then(|()| attributes(&volume, ino.0)) {
             Ok(attr) => reply.attr(&TTL, &attr),
             Err(error) => reply.error(error.into()),
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let number = self.volume.lock().create(parent.0, name, mode & 0o7777 & !umask, true);
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        let number = self.volume.lock().create(parent.0, name, (mode - umask).bits().into(), true);
         self.entry(number, reply);
     }
 
-    fn create(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: i32, reply: ReplyCreate) {
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
         let mut volume = self.volume.lock();
-        let created = volume.create(parent.0, name, mode & 0o7777 & !umask, false).and_then(|number| {
+        let created = volume.create(parent.0, name, (mode - umask).bits().into(), false).and_then(|number| {
             volume.opened(number)?;
             attributes(&volume, number)
         });
@@ -170,6 +167,7 @@ impl Filesystem for Kernel {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {
@@ -179,7 +177,7 @@ impl Filesystem for Kernel {
         answer(self.volume.lock().rename((parent.0, name.to_owned()), (newparent.0, newname.to_owned()), no_replace), reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         // Reads from the kernel's cache could not be slowed down.
         let caching = if flags.acc_mode() == OpenAccMode::O_RDONLY { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::empty() };
         match self.volume.lock().opened(ino.0) {
@@ -272,10 +270,10 @@ impl Filesystem for Kernel {
     }
 
     /// Only the mode that makes a file longer does something. Space is never reserved.
-    fn fallocate(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, length: u64, mode: i32, reply: ReplyEmpty) {
+    fn fallocate(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, length: u64, mode: FallocateFlags, reply: ReplyEmpty) {
         // The error is not EOPNOTSUPP, because the kernel would then stop passing on calls of any mode.
-        if mode != 0 {
-            return if mode == FALLOCATE_KEEP_SIZE { reply.ok() } else { reply.error(Errno::EINVAL) };
+        if !mode.is_empty() {
+            return if mode == FallocateFlags::FALLOC_FL_KEEP_SIZE { reply.ok() } else { reply.error(Errno::EINVAL) };
         }
         let (mut volume, end) = (self.volume.lock(), offset + length);
         match volume.node(ino.0).map(|node| node.size).and_then(|size| if end > size { volume.resize(ino.0, end) } else { Ok(()) }) {

@@ -1,6 +1,6 @@
 //! Renders what happened over time: the timeline, and the faults.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     super::{
@@ -13,7 +13,7 @@ use super::{
 
 impl Page<'_> {
     /// The timeline, with the same data as tables.
-    pub fn timeline(&self) -> Markup {
+    pub fn timeline(&self) -> Html {
         let series = self.series;
         if series.buckets.is_empty() {
             return html! { section { h2 { "Timeline" } p { "Nothing was recorded." } } };
@@ -51,7 +51,7 @@ impl Page<'_> {
         }
     }
 
-    fn legend(&self) -> Markup {
+    fn legend(&self) -> Html {
         let sign = |class: &str, name: &str| {
             html! { li { svg viewBox="0 0 22 14" aria-hidden="true" { rect class=(class) x=".5" y=".5" width="21" height="13" {} } (name) } }
         };
@@ -69,7 +69,7 @@ impl Page<'_> {
     }
 
     /// A table of all faults, if there are any.
-    pub fn faults(&self) -> Markup {
+    pub fn faults(&self) -> Html {
         let rows = self.series.bands.iter().map(|band| {
             let lasted = band.to_us.map_or_else(|| "–".to_owned(), |to| span(to.saturating_sub(band.from_us)));
             let cells: [&str; 7] =

@@ -1,12 +1,12 @@
 //! Renders the title and the summary.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{super::html::with_code, Page, word};
 
 impl Page<'_> {
     /// The verdict, what was broken on purpose, what that did to the runs, and what to do next.
-    pub fn first_screen(&self) -> Markup {
+    pub fn first_screen(&self) -> Html {
         let (about, summary) = (&self.material.about, self.summary);
         let items = |lines: &[String]| html! { @for line in lines { li { (with_code(line)) } } };
         html! {

@@ -1,6 +1,6 @@
 //! Renders the verdicts: invariants with their counterexamples, and the coverage.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_check::{Bound, Demand, is_invariant};
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ use super::{
 
 impl Page<'_> {
     /// A table of the invariants, followed by all counterexamples.
-    pub fn invariants(&self) -> Markup {
+    pub fn invariants(&self) -> Html {
         let Some(judged) = &self.material.judged else {
             return html! { section { h2 { "Verdict per invariant" } p { "Nothing was judged." } } };
         };
@@ -49,7 +49,7 @@ impl Page<'_> {
         }
     }
 
-    fn counterexample(&self, violation: &Counterexample) -> Markup {
+    fn counterexample(&self, violation: &Counterexample) -> Html {
         html! {
             div.counterexample {
                 p {
@@ -68,7 +68,7 @@ impl Page<'_> {
     }
 
     /// The counts of what the experiment did and observed, compared with the promised ones.
-    pub fn coverage(&self) -> Markup {
+    pub fn coverage(&self) -> Html {
         let judged = self.material.judged.as_ref().map(|judged| &judged.coverage).unwrap_or(&Value::Null);
         let coverage = if judged.is_null() { &self.material.coverage } else { judged };
         let setup = &self.material.evidence.setup;
@@ -91,7 +91,7 @@ impl Page<'_> {
             }
         }
         if rows.is_empty() {
-            return Markup::default();
+            return Html::default();
         }
         let note = "A verdict is worth what was tested: faults that hit work, and paths that were really taken. Less than was promised makes it unknown.";
         let headers = ["What", "Seen", "Promised", ""];
@@ -101,7 +101,7 @@ impl Page<'_> {
 }
 
 /// The row of an invariant.
-fn cells(one: &Invariant) -> Vec<Markup> {
+fn cells(one: &Invariant) -> Vec<Html> {
     let class = if ["valid", "violated", "not_applicable"].contains(&one.verdict.as_str()) { one.verdict.as_str() } else { "unknown" };
     vec![
         text(&one.id),

@@ -1,6 +1,6 @@
 //! Renders how the results were produced, and how to repeat the game day.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     super::html::{pairs, text, with_code},
@@ -9,10 +9,10 @@ use super::{
 
 impl Page<'_> {
     /// Everything that is needed to repeat the game day, and the lines that were shown.
-    pub fn setup(&self) -> Markup {
+    pub fn setup(&self) -> Html {
         let (about, setup) = (&self.material.about, &self.material.evidence.setup);
-        let mut rows: Vec<(String, Markup)> = Vec::new();
-        let mut row = |name: &str, value: Markup| rows.push((name.to_owned(), value));
+        let mut rows: Vec<(String, Html)> = Vec::new();
+        let mut row = |name: &str, value: Html| rows.push((name.to_owned(), value));
         let code = |value: &str| html! { @if !value.is_empty() { code { (value) } } };
         let seed = if about.experiment.is_empty() { setup.seed } else { about.seed };
         row("Seed", code(&seed.to_string()));

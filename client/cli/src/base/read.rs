@@ -20,6 +20,11 @@ pub(crate) fn file(path: &Path) -> Result<String, Failure> {
     text(bytes, &format!("`{name}`"))
 }
 
+/// Reads YAML in which a number or a boolean may have quotes.
+pub(crate) fn yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
+    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
+}
+
 /// Says what is wrong with a file in YAML. The library's own `Display` gives advice for programs in Rust.
 pub(crate) fn yaml_mistake(error: &serde_saphyr::Error) -> String {
     let text = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);

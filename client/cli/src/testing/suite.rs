@@ -153,7 +153,7 @@ fn parse(text: &Text<'_>) -> Result<TestFile, String> {
     if text.text.trim().is_empty() {
         return Err(text.render(&[text.diagnostic("bad-test", None, "the file is empty", "")]));
     }
-    let file: TestFile = serde_saphyr::from_str(text.text).map_err(|error| {
+    let file: TestFile = read::yaml(text.text).map_err(|error| {
         let syntax = quorus_language::syntax(text.text, text.name);
         if !syntax.is_empty() {
             return text.render(&syntax);

@@ -133,7 +133,7 @@ impl Containers {
 
     /// Like [`Containers::maintain`], but spares each pod whose attempt the cluster calls valid, and deletes the volumes of runs.
     pub async fn maintain_with(&self, cluster: &Client) -> Infallible {
-        let Some(settings) = &self.0.extras.volumes else { return self.maintain_pods(Some(cluster)).await };
+        let Some(settings) = &self.0.extras.volumes else { match self.maintain_pods(Some(cluster)).await {} };
         tokio::select! {
             never = self.maintain_pods(Some(cluster)) => never,
             never = volumes::maintain(&self.0.runtime, cluster, settings.keep) => never,

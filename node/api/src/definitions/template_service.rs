@@ -95,7 +95,7 @@ impl TemplateService for Api {
         self.context.port.read_barrier().await?;
         let state = self.context.draft(&[])?;
         let found = if name.is_empty() {
-            let all = state.templates(Some(namespace.as_str()).filter(|_| !with_shared)).map_err(|error| errors::internal(&error))?;
+            let all = state.templates((!with_shared).then_some(namespace.as_str())).map_err(|error| errors::internal(&error))?;
             all.into_iter().filter(|stored| may_use(&namespace, &stored.template)).collect()
         } else {
             vec![usable(&state, &namespace, &name)?.ok_or_else(|| StepTemplate::not_found(&Key { namespace, name }))?]

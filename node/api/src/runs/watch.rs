@@ -123,7 +123,7 @@ pub(crate) fn watch(
                     next = last.map_or(next, |last| last + 1);
                     // A client stops reading when it sees that the run has ended. So the ended run is sent only with
                     // its last event.
-                    let run = Some(run).filter(|_| ended || !is_over);
+                    let run = (ended || !is_over).then_some(run);
                     // Beside events there may be no room for the whole run.
                     let shows_whole = wants_whole && ended && wire.is_empty();
                     let whole = if shows_whole { run_view::read_uid(&watching.context, shard, uid, size_limit)? } else { None };

@@ -15,7 +15,7 @@ use base64::{
     engine::general_purpose::{STANDARD as BASE64, STANDARD_NO_PAD},
 };
 use data_encoding::HEXLOWER_PERMISSIVE;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use quorus_engine::Timestamp;
 use quorus_proto::v1::{EventFormat, TriggerAuth};
 use sha2::Sha256;

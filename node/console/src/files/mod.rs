@@ -4,7 +4,7 @@
 
 mod download;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 use quorus_text as text;
 use serde_json::Value;
@@ -96,7 +96,7 @@ impl Preview {
         }
     }
 
-    fn show(&self, file: &File, address: &Params) -> Markup {
+    fn show(&self, file: &File, address: &Params) -> Html {
         html! {
             @match self {
                 Self::Text { text, is_whole } => {
@@ -116,7 +116,7 @@ impl Preview {
 }
 
 /// The list of a step's files. It reads only the chosen one, because each read is an entry of the audit log.
-pub(crate) async fn section(visitor: &Visitor, params: &Params, run: &v1::Run, step: &v1::StepState, files: &[File]) -> Markup {
+pub(crate) async fn section(visitor: &Visitor, params: &Params, run: &v1::Run, step: &v1::StepState, files: &[File]) -> Html {
     let chosen = params.number(CHOSEN).and_then(|number| usize::try_from(number).ok()).filter(|number| *number < files.len()).unwrap_or(0);
     let mut preview = None;
     if let Some(file) = files.get(chosen)
@@ -134,7 +134,7 @@ fn list(
     step: &v1::StepState,
     files: &[File],
     (chosen, preview): (usize, Option<&Result<Preview, Status>>),
-) -> Markup {
+) -> Html {
     let command =
         format!("quorus runs files {} {}{} --to .", text::shell_word(&run.run_id), text::shell_word(&step.step), in_namespace(params));
     html! {

@@ -1,6 +1,6 @@
 //! The markup of the boxes. `graph-draw.js` reads their `data-` attributes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, RoleName};
 use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
 use quorus_text as text;
@@ -9,7 +9,7 @@ use quorus_views::states::Settled;
 use super::{Content, Look, Opened, Outline, Progress, Rollback, is_loop, items, kind_of_group};
 use crate::{
     params::Params,
-    parts::{Tone, duration, icon},
+    parts::{Fragment as _, Tone, duration, icon},
 };
 
 /// The roles whose steps have a frame of their own, and the time at which they are executed.
@@ -60,10 +60,10 @@ struct Facts<'d> {
 /// The parts of a box that only containers have.
 #[derive(Default)]
 struct Inside {
-    toggle: Markup,
+    toggle: Html,
     /// What is shown between the head and the inner boxes.
-    summary: Markup,
-    boxes: Markup,
+    summary: Html,
+    boxes: Html,
 }
 
 impl<'d> Drawing<'d> {
@@ -77,14 +77,14 @@ impl<'d> Drawing<'d> {
         Self { outline: progress.outline, run: Some(Shown { progress, opened, page, links, keys, selected }) }
     }
 
-    pub(super) fn all(&self) -> Markup {
+    pub(super) fn all(&self) -> Html {
         let instance = if self.run.is_some() { Instance::One("") } else { Instance::Planned };
         let with_role = |role: RoleName| html! { @for step in self.outline.members("").iter().filter(|step| step.role == role) { (self.step(step, instance)) } };
         html! {
             (with_role(RoleName::Body))
             @for (role, time) in FRAMES {
                 @let boxes = with_role(role);
-                @if !boxes.0.is_empty() {
+                @if !boxes.is_empty() {
                     div class="graph-box graph-frame" data-box={ ":" (role.name()) } data-apart {
                         div class="graph-caption" { b { (role.name()) } " " (time) }
                         div class="graph-scope" { (boxes) }
@@ -94,18 +94,18 @@ impl<'d> Drawing<'d> {
         }
     }
 
-    fn members(&self, container: &PlannedStep, instance: Instance<'_>) -> Markup {
+    fn members(&self, container: &PlannedStep, instance: Instance<'_>) -> Html {
         html! { @for step in self.outline.members(&container.step) { (self.step(step, instance)) } }
     }
 
-    fn step(&self, step: &PlannedStep, instance: Instance<'_>) -> Markup {
+    fn step(&self, step: &PlannedStep, instance: Instance<'_>) -> Html {
         let facts = self.run.as_ref().map(|run| run.facts(step, instance)).unwrap_or_default();
         let inside = match (&self.run, instance) {
             (Some(run), Instance::One(item)) => self.inside(run, step, item, facts.state),
             _ => Inside { boxes: self.members(step, instance), ..Inside::default() },
         };
         let tone = facts.look.as_ref().map(|look| look.tone);
-        let is_open = !inside.boxes.0.is_empty();
+        let is_open = !inside.boxes.is_empty();
         let hidden = if is_open { Vec::new() } else { self.outline.descendants(&step.step) };
         let holds = hidden.iter().map(|step| step.step.as_str()).collect::<Vec<_>>().join(" ");
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
@@ -126,7 +126,7 @@ impl<'d> Drawing<'d> {
         }
     }
 
-    fn head(&self, step: &PlannedStep, Facts { path, state, look }: &Facts<'_>) -> Markup {
+    fn head(&self, step: &PlannedStep, Facts { path, state, look }: &Facts<'_>) -> Html {
         let child = state.and_then(|state| state.child.as_ref());
         let kind = match self.run.as_ref().zip(*state) {
             _ if step.kind == KindName::Task => step.task_type.as_str(),
@@ -171,9 +171,9 @@ impl<'d> Drawing<'d> {
     }
 
     /// The rule of a race, or its winner. As in the engine, that is the step that has succeeded first.
-    fn race(&self, step: &PlannedStep, instance: Instance<'_>, state: Option<&StepState>) -> Markup {
+    fn race(&self, step: &PlannedStep, instance: Instance<'_>, state: Option<&StepState>) -> Html {
         if !step.race {
-            return Markup::default();
+            return Html::default();
         }
         let succeeded = |member: &&PlannedStep| {
             let state = self.run.as_ref()?.facts(member, instance).state.filter(|state| state.status() == StepStatus::Succeeded)?;
@@ -194,9 +194,9 @@ impl<'d> Drawing<'d> {
     }
 
     /// The mark of a step that has a compensation. It is a link once the compensation has begun.
-    fn compensation(&self, step: &PlannedStep, state: Option<&StepState>) -> Markup {
+    fn compensation(&self, step: &PlannedStep, state: Option<&StepState>) -> Html {
         if step.compensation.is_empty() {
-            return Markup::default();
+            return Html::default();
         }
         let begun = self.run.as_ref().zip(state).filter(|(run, state)| run.progress.own_rollback(&state.step).is_some());
         let Some((run, state)) = begun else {
@@ -232,9 +232,9 @@ impl<'d> Drawing<'d> {
             _ if !is_open => Default::default(),
             Some(Content::Boxes(boxes)) => (child_link(run, state), boxes.clone()),
             Some(Content::Missing(reason)) => {
-                (html! { div class="graph-caption" title=(reason) { (reason) } (child_link(run, state)) }, Markup::default())
+                (html! { div class="graph-caption" title=(reason) { (reason) } (child_link(run, state)) }, Html::default())
             }
-            _ if is_group => (Markup::default(), self.members(step, Instance::One(item))),
+            _ if is_group => (Html::default(), self.members(step, Instance::One(item))),
             Some(Content::Items(first)) => self.open_loop(run, step, &path, first),
             None => self.open_loop(run, step, &path, &[]),
         };
@@ -242,7 +242,7 @@ impl<'d> Drawing<'d> {
     }
 
     /// The grid of a loop's items, and the steps of the selected item or else of all items.
-    fn open_loop(&self, run: &Shown<'_>, step: &PlannedStep, path: &str, first: &[StepState]) -> (Markup, Markup) {
+    fn open_loop(&self, run: &Shown<'_>, step: &PlannedStep, path: &str, first: &[StepState]) -> (Html, Html) {
         let begin = format!("{path}[");
         let selected =
             run.selected.strip_prefix(&begin).and_then(|rest| rest.split_once(']')).map(|(position, _)| format!("{begin}{position}]"));
@@ -309,7 +309,7 @@ impl<'d> Shown<'d> {
         Facts { path: Some(first.step.clone()), state: None, look: Some(Look { tone, words: format!("{}{or_more} {words}", found.len()) }) }
     }
 
-    fn counts(&self, container: &StepState) -> Markup {
+    fn counts(&self, container: &StepState) -> Html {
         let counts = items::counts(self.progress.run, container, self.progress.rollback(container));
         html! {
             div class="graph-counts" {
@@ -325,8 +325,8 @@ impl<'d> Shown<'d> {
     }
 }
 
-fn child_link(run: &Shown<'_>, state: Option<&StepState>) -> Markup {
-    let Some(child) = state.and_then(|state| state.child.as_ref()) else { return Markup::default() };
+fn child_link(run: &Shown<'_>, state: Option<&StepState>) -> Html {
+    let Some(child) = state.and_then(|state| state.child.as_ref()) else { return Html::default() };
     html! {
         div class="graph-caption" {
             span { b { (child.workflow) } }

@@ -1,6 +1,6 @@
 //! The items of a loop: their counts by state, and a grid of their names.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{Run, StepState, StepStatus};
 use quorus_text as text;
@@ -61,7 +61,7 @@ pub(crate) fn counts(run: &Run, container: &StepState, rollback: Rollback) -> Ve
 }
 
 /// A bar with a part for each count. A single failure among thousands of items is still visible.
-pub(crate) fn bar(counts: &[Count]) -> Markup {
+pub(crate) fn bar(counts: &[Count]) -> Html {
     let total: u32 = counts.iter().map(|count| count.number).sum();
     let widths: Vec<u64> = counts.iter().map(|count| (u64::from(count.number) * 1000 / u64::from(total)).max(25)).collect();
     let begins = widths.iter().scan(0, |next, width| Some(std::mem::replace(next, *next + width)));
@@ -81,7 +81,7 @@ pub(crate) fn name(item: &StepState) -> &str {
 }
 
 /// One cell of a grid of items. `is_here` is false if the link leads to the page of another run.
-pub(crate) fn cell(item: &StepState, rollback: Rollback, link: &str, is_here: bool, is_selected: bool) -> Markup {
+pub(crate) fn cell(item: &StepState, rollback: Rollback, link: &str, is_here: bool, is_selected: bool) -> Html {
     let Look { tone, words } = Look::of(item, rollback);
     let took = text::between(item.ready_at.as_ref(), item.ended_at.as_ref()).map(text::span);
     let failure = text::brief(&text::failure(item.failure.as_ref()), FAILURE_MAX);

@@ -18,7 +18,7 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::PlannedStep;
 pub(crate) use quorus_views::states::{Outline, Rollback, compensation_inside, has_begun, is_loop, lists_remaining};
 
@@ -36,12 +36,12 @@ pub(crate) fn kind_of_group(step: &PlannedStep) -> Option<&str> {
 }
 
 /// Draws a definition, with all containers open.
-pub(crate) fn plan(steps: &[PlannedStep]) -> Markup {
+pub(crate) fn plan(steps: &[PlannedStep]) -> Html {
     pane(&Drawing::of_definition(&Outline::new(steps)).all(), false)
 }
 
 /// Draws a run. The parameter `step` names the selected step.
-pub(crate) fn run(params: &Params, progress: &Progress<'_>, opened: &Opened) -> Markup {
+pub(crate) fn run(params: &Params, progress: &Progress<'_>, opened: &Opened) -> Html {
     pane(&Drawing::of_run(params, progress, opened, "").all(), true)
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn child(params: &Params, progress: &Progress<'_>, opened: &Opened, k
 }
 
 /// Only the boxes are live, so that an update disturbs neither the search nor a drag.
-fn pane(boxes: &Markup, is_live: bool) -> Markup {
+fn pane(boxes: &Html, is_live: bool) -> Html {
     let buttons = [("out", "minus", "Zoom out (-)"), ("in", "plus", "Zoom in (+)"), ("fit", "fit", "Show all steps (0)")];
     html! {
         div class="graph" {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use maud::Markup;
+use maud::Html;
 use quorus_proto::v1::{self, StepState};
 use quorus_views::states::States;
 
@@ -20,7 +20,7 @@ pub(crate) enum Content {
     /// The first items of a loop.
     Items(Vec<StepState>),
     /// The boxes of a child run.
-    Boxes(Markup),
+    Boxes(Html),
     /// The reason why it could not be read.
     Missing(String),
 }

@@ -1,6 +1,6 @@
 //! A field of a dialog, and the option that stands for it in the command.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_text as text;
 
 use crate::parts::icon;
@@ -83,7 +83,7 @@ impl Question {
     }
 
     /// Shows the field. With `has_focus`, it gets the focus when its dialog opens.
-    pub(super) fn show(&self, has_focus: bool) -> Markup {
+    pub(super) fn show(&self, has_focus: bool) -> Html {
         let Self { name, label, is_required, value, .. } = self;
         let caption = html! { span { (label) @if !is_required { " " span class="optional" { "optional" } } } };
         html! {
@@ -138,7 +138,7 @@ impl Question {
 }
 
 /// A command with the options for the questions, and a button that copies it.
-pub(crate) fn command_line(command: &str, questions: &[Question]) -> Markup {
+pub(crate) fn command_line(command: &str, questions: &[Question]) -> Html {
     let (arguments, options): (Vec<_>, Vec<_>) = questions.iter().partition(|question| question.option.is_empty());
     html! {
         div class="command-line" {

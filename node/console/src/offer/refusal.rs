@@ -1,6 +1,6 @@
 //! The page for a change that was refused. It has the form again, so nothing that the visitor typed is lost.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tonic::Status;
 
 use super::{capital, sentence};
@@ -21,7 +21,7 @@ pub(crate) fn refused(status: &Status, address: &str, fields: &Params) -> Refusa
 }
 
 /// A form that was sent, with its values and the reason why it was refused.
-pub(crate) fn form_again(why: &str, address: &str, fields: &Params) -> Markup {
+pub(crate) fn form_again(why: &str, address: &str, fields: &Params) -> Html {
     let typed: Vec<&str> = fields.get(TYPED).split_whitespace().collect();
     html! {
         form class="asking" method="post" action=(address) {

@@ -1,6 +1,6 @@
 //! Parts of the pages that list things which can be changed: schedules, queues, objectives and dead letters.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::parts::Tone;
 
@@ -8,7 +8,7 @@ use crate::parts::Tone;
 const GAUGE: u64 = 72;
 
 /// The thing that the visitor has chosen from a list: its name, state and buttons, and then its details.
-pub(crate) fn chosen(id: &str, title: &str, state: &Markup, offers: &Markup, details: &Markup) -> Markup {
+pub(crate) fn chosen(id: &str, title: &str, state: &Html, offers: &Html, details: &Html) -> Html {
     html! {
         section id=(id) class="card subject" data-live {
             div class="heading" { h2 { (title) } (state) div class="actions" { (offers) } }
@@ -18,7 +18,7 @@ pub(crate) fn chosen(id: &str, title: &str, state: &Markup, offers: &Markup, det
 }
 
 /// A bar that shows a part of a whole, followed by a text that says the same.
-pub(crate) fn gauge(tone: Tone, part: u64, whole: u64, text: &str) -> Markup {
+pub(crate) fn gauge(tone: Tone, part: u64, whole: u64, text: &str) -> Html {
     let width = (part.min(whole).saturating_mul(GAUGE)).div_ceil(whole.max(1));
     html! {
         span class="gauge" { svg class=(tone.class()) width=(GAUGE) height="6" aria-hidden="true" { rect width=(width) height="6" {} } (text) }

@@ -1,7 +1,7 @@
 //! Lists that are about all namespaces, although the API lists one at a time.
 
 use futures::{StreamExt as _, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_language::DEFAULT_NAMESPACE;
 use tonic::Status;
 
@@ -58,7 +58,7 @@ pub(crate) fn of_row(params: &Params, namespace: &str) -> Params {
 }
 
 /// The namespace of a row, unless it is that of the page.
-pub(crate) fn tag(params: &Params, row: &Params) -> Markup {
+pub(crate) fn tag(params: &Params, row: &Params) -> Html {
     html! { @if row.namespace() != params.namespace() { span class="chip namespace-tag" title="Namespace" { (row.namespace()) } " " } }
 }
 

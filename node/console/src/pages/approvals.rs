@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 use quorus_text as text;
 use tonic::Status;
@@ -67,14 +67,14 @@ async fn list(visitor: &Visitor, params: &Params, role: &str, (token, size): (&s
     Ok(listed)
 }
 
-fn body(params: &Params, listed: &Listed, approvers: &BTreeMap<String, Approver>) -> Markup {
+fn body(params: &Params, listed: &Listed, approvers: &BTreeMap<String, Approver>) -> Html {
     let next = listed.next.as_str();
     let mut approvals: Vec<_> = listed.entries.iter().collect();
     approvals.sort_by_key(|(_, pending)| since(pending));
     let rows: Vec<_> = approvals.iter().map(|(namespace, pending)| row(params, namespace, pending, approvers.get(namespace))).collect();
     let role = params.get("role");
     html! {
-        (heading("Approvals", &search(params, "approvals", "role", ("Role", "any role"), &Markup::default())))
+        (heading("Approvals", &search(params, "approvals", "role", ("Role", "any role"), &Html::default())))
         section id="approvals" class="approval-list" aria-label="Pending approvals" data-live {
             @if approvals.is_empty() && next.is_empty() {
                 p class="empty" { "No run of " (across::place(params)) " waits for an approval" @if !role.is_empty() { " by " (role) } "." }
@@ -101,7 +101,7 @@ fn address(params: &Params, pending: &v1::PendingApproval) -> String {
 }
 
 /// A link to the page about an approval, and its question.
-pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Markup {
+pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Html {
     let step = pending.step.clone().unwrap_or_default();
     let description = step.approval.map(|approval| approval.description).unwrap_or_default();
     html! {
@@ -112,11 +112,11 @@ pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Markup {
 }
 
 /// A button that leads to the page about an approval.
-pub(crate) fn review(params: &Params, pending: &v1::PendingApproval) -> Markup {
+pub(crate) fn review(params: &Params, pending: &v1::PendingApproval) -> Html {
     html! { div class="actions" { a class="button small" href=(address(params, pending)) { "Review" } } }
 }
 
-fn row(params: &Params, namespace: &str, pending: &v1::PendingApproval, approver: Option<&Approver>) -> Vec<Markup> {
+fn row(params: &Params, namespace: &str, pending: &v1::PendingApproval, approver: Option<&Approver>) -> Vec<Html> {
     let there = params.in_namespace(namespace);
     let step = pending.step.clone().unwrap_or_default();
     let approval = step.approval.clone().unwrap_or_default();
@@ -137,7 +137,7 @@ fn row(params: &Params, namespace: &str, pending: &v1::PendingApproval, approver
 }
 
 /// How many approvals were given, of how many, and by whom.
-pub(crate) fn so_far(approval: &v1::ApprovalState) -> Markup {
+pub(crate) fn so_far(approval: &v1::ApprovalState) -> Html {
     let by: Vec<_> = approval.decisions.iter().map(|decision| text::person(decision.principal.as_ref())).collect();
     html! {
         (approval.decisions.iter().filter(|decision| decision.approved).count()) " of " (approval.required)

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, AuditEntry};
 use quorus_views::report::timestamp;
@@ -88,9 +88,9 @@ where
     Ok(found)
 }
 
-fn body(params: &Params, found: &Result<Found, Status>) -> Markup {
+fn body(params: &Params, found: &Result<Found, Status>) -> Html {
     html! {
-        (heading("Who did what", &Markup::default()))
+        (heading("Who did what", &Html::default()))
         (form(params))
         @match found {
             Ok(found) => { (list(params, found)) }
@@ -99,7 +99,7 @@ fn body(params: &Params, found: &Result<Found, Status>) -> Markup {
     }
 }
 
-fn form(params: &Params) -> Markup {
+fn form(params: &Params) -> Html {
     let since = Some(params.get("since")).filter(|since| !since.is_empty()).unwrap_or(SINCE);
     html! {
         form class="choose audit-filter" action="audit" {
@@ -125,7 +125,7 @@ fn form(params: &Params) -> Markup {
     }
 }
 
-fn list(params: &Params, found: &Found) -> Markup {
+fn list(params: &Params, found: &Found) -> Html {
     let (is_first, has_stopped) =
         (params.get("page").is_empty() && params.get("until").is_empty(), !found.next.is_empty() && found.entries.len() < ENTRIES);
     let params = &params.with("page", "");
@@ -150,7 +150,7 @@ fn list(params: &Params, found: &Found) -> Markup {
     }
 }
 
-fn row(params: &Params, entry: &AuditEntry) -> Vec<Markup> {
+fn row(params: &Params, entry: &AuditEntry) -> Vec<Html> {
     let tone = match entry.verdict.as_str() {
         "ok" => Tone::Good,
         "denied" => Tone::Bad,

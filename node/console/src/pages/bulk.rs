@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse as _, Redirect, Response},
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_node_request::wire::{errors, room::is_item};
@@ -130,9 +130,9 @@ impl Verb {
         }
     }
 
-    fn page(self, body: &Markup) -> Page {
+    fn page(self, body: &Html) -> Page {
         let menu = if matches!(self, Self::Runs(_)) { "Runs" } else { "Dead letters" };
-        Page::new(self.title(), html! { (heading(&self.title(), &Markup::default())) (body) }).under(menu)
+        Page::new(self.title(), html! { (heading(&self.title(), &Html::default())) (body) }).under(menu)
     }
 
     /// The offer of the change for all that the parameter `filter` finds. No command discards several items, so for that
@@ -173,7 +173,7 @@ struct Preview {
     /// True if the filter finds more runs or items than were counted.
     more: bool,
     /// A list of the first runs or items.
-    first: Markup,
+    first: Html,
 }
 
 impl Preview {
@@ -296,7 +296,7 @@ async fn found_items(
     Ok((answer.dead_letters, answer.next_page_token))
 }
 
-fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'static str, String)>, why_not: Option<&str>) -> Markup {
+fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'static str, String)>, why_not: Option<&str>) -> Html {
     let (count, several) = (preview.count, preview.words(verb));
     let label = if verb == Verb::Runs(Change::Skip) { "skip it in" } else { verb.name() };
     let change = verb.offer(params).labelled(format!("{label} {several}"));
@@ -438,7 +438,7 @@ async fn find(
     }
 }
 
-fn outcome(params: &Params, verb: Verb, fields: &Params, summary: &Summary) -> Markup {
+fn outcome(params: &Params, verb: Verb, fields: &Params, summary: &Summary) -> Html {
     let Summary { done, skipped, failed, fault, next } = summary;
     let has_rest = fault.is_some() || !next.is_empty();
     let tone = if !failed.is_empty() || fault.is_some() {
@@ -497,7 +497,7 @@ mod tests {
     fn the_number_of_changes_is_shown_before() {
         let params = Params::parse("change=cancel&filter=workflow%3Drelease");
         let verb = Verb::of(&params).unwrap();
-        let preview = |count, more| Preview { count, more, first: Markup::default() };
+        let preview = |count, more| Preview { count, more, first: Html::default() };
         let ask = |preview: &Preview, why_not| {
             question(&params, verb, preview, vec![("found", "workflow=release".into())], why_not).into_string()
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::DeadLetterCause;
 use quorus_node_request::wire::room::is_item;
 use quorus_proto::v1::{self, DeadLetter};
@@ -164,15 +164,15 @@ fn body(
     item: Option<&DeadLetter>,
     why_not: &WhyNot,
     permitted: offer::Permitted,
-) -> Markup {
+) -> Html {
     html! {
-        (heading("Dead letters", &Markup::default()))
+        (heading("Dead letters", &Html::default()))
         @if let Some(letter) = item { (detail(params, letter, refusal(why_not, letter))) }
         @if item.is_none() && !params.get("item").is_empty() {
             @let to_item = params.to_run(params.get("id"), params.get("uid")).with("step", params.get("item")).link("run");
             p { "The item " (params.get("item")) " is settled. " a href=(to_item) { "Show what became of it" } }
         }
-        (search(params, "deadletters", "filter", ("Filter", "workflow=release label.team=payments started>2h"), &Markup::default()))
+        (search(params, "deadletters", "filter", ("Filter", "workflow=release label.team=payments started>2h"), &Html::default()))
         @match found {
             Ok(answer) => section id="deadletters" data-live { (list(params, answer, why_not, permitted)) },
             Err(status) => p class="refusal" role="alert" { (status.message()) },
@@ -180,7 +180,7 @@ fn body(
     }
 }
 
-fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: &WhyNot, permitted: offer::Permitted) -> Markup {
+fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: &WhyNot, permitted: offer::Permitted) -> Html {
     let (next, filter) = (answer.next_page_token.as_str(), params.get("filter"));
     let (items, runs): (Vec<&DeadLetter>, Vec<&DeadLetter>) = answer.dead_letters.iter().partition(|letter| is_item(letter));
     let held = format!("{filter} status=needs_attention");
@@ -211,7 +211,7 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: &WhyNot,
             },
             when(letter.since.as_ref()),
             failure(letter),
-            if is_chosen { Markup::default() } else { offers(&of_letter(params, letter), letter).show(refusal(why_not, letter)) },
+            if is_chosen { Html::default() } else { offers(&of_letter(params, letter), letter).show(refusal(why_not, letter)) },
         ]
     };
     html! {
@@ -244,12 +244,12 @@ fn cause(letter: &DeadLetter) -> &str {
     }
 }
 
-fn failure(letter: &DeadLetter) -> Markup {
+fn failure(letter: &DeadLetter) -> Html {
     plain(&text::brief(&text::failure(letter.failure.as_ref()), FAILURE_MAX))
 }
 
 /// A table of dead letters, without buttons, for other pages.
-pub(crate) fn letters(params: &Params, letters: &[DeadLetter]) -> Markup {
+pub(crate) fn letters(params: &Params, letters: &[DeadLetter]) -> Html {
     let row = |letter: &DeadLetter| {
         let link = if is_item(letter) { of_item(params, letter) } else { params.to_run(&letter.run_id, &letter.run_uid).link("run") };
         vec![
@@ -270,7 +270,7 @@ fn offers(params: &Params, letter: &DeadLetter) -> Offers {
     Offers { address: of_item(params, letter), offers, ..Offers::default() }
 }
 
-fn detail(params: &Params, letter: &DeadLetter, why_not: Option<&str>) -> Markup {
+fn detail(params: &Params, letter: &DeadLetter, why_not: Option<&str>) -> Html {
     let to_run = params.to_run(&letter.run_id, &letter.run_uid);
     let about = vec![
         ("Run", html! { a href=(to_run.link("run")) { (letter.run_id) } " of " (letter.workflow) " " (run_badge(letter.run_status())) }),

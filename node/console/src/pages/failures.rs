@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{FailureKey, failed_step};
 use quorus_proto::v1;
 use quorus_text as text;
@@ -106,7 +106,7 @@ async fn read(visitor: &Visitor, params: &Params) -> Result<Groups, Status> {
     Ok(groups)
 }
 
-fn body(params: &Params, options: &Options, found: &Result<Groups, Status>) -> Markup {
+fn body(params: &Params, options: &Options, found: &Result<Groups, Status>) -> Html {
     html! {
         (heading("Which steps failed", &html! { a class="button" href=(params.link("runs")) { "Show the runs" } }))
         (choices(params, "failures", options))
@@ -122,7 +122,7 @@ fn name(key: &Key) -> &str {
     if key.step.is_empty() { "the run as a whole" } else { &key.step }
 }
 
-fn list(params: &Params, groups: &Groups) -> Markup {
+fn list(params: &Params, groups: &Groups) -> Html {
     let sorted = groups.sorted();
     let to_repaired = params.with("filter", format!("{} {REPAIRED}", params.get("filter")).trim()).link("runs");
     let count = format!("{}{}", if groups.repaired.more { "≥ " } else { "" }, text::plural(groups.repaired.count as usize, "repaired run"));

@@ -15,7 +15,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Redirect, Response},
 };
 use data_encoding::BASE64URL_NOPAD;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_node_access::{
     IssuerApi, IssuerProblem, Tokens,
     browser::{Sender, sender},
@@ -88,7 +88,7 @@ fn ask(api: &Calls, next: &str, why: Option<&str>) -> Refusal {
     Refusal::page(StatusCode::UNAUTHORIZED, Page::new("Log in", body(&api.rules.console_logins(), next, why)))
 }
 
-fn body(issuers: &[LoginIssuer], next: &str, why: Option<&str>) -> Markup {
+fn body(issuers: &[LoginIssuer], next: &str, why: Option<&str>) -> Html {
     let link = |issuer: &LoginIssuer| Params::default().with("issuer", &issuer.name).with("next", next).link(LOGIN);
     html! {
         div class="card notice" {
@@ -216,7 +216,7 @@ fn issuer_of(api: &Calls, name: &str) -> Result<LoginIssuer, Refusal> {
 /// the header `Referer` has the original ones.
 fn own_address(parts: &Parts) -> String {
     let text = |name: HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let page = Some(text(header::REFERER)).filter(|_| sender(&parts.headers) == Sender::Own);
+    let page = (sender(&parts.headers) == Sender::Own).then(|| text(header::REFERER));
     let address = page.and_then(|page| Url::parse(page).ok()?.join(LOGIN).ok());
     address.map_or_else(|| format!("https://{}/ui/{LOGIN}", text(header::HOST)), String::from)
 }

@@ -3,7 +3,7 @@
 //! The parameter `slo` chooses an objective to show in detail.
 
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, MaintenanceStatus, Metadata, SloStatus};
 use quorus_text as text;
 
@@ -36,11 +36,11 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     Ok(visitor.show(&params, Page::new("Objectives", body(&params, &objectives, &maintenances, why_not.as_deref()))))
 }
 
-fn body(params: &Params, objectives: &v1::ListSlosResponse, maintenances: &v1::ListMaintenancesResponse, why_not: Option<&str>) -> Markup {
+fn body(params: &Params, objectives: &v1::ListSlosResponse, maintenances: &v1::ListMaintenancesResponse, why_not: Option<&str>) -> Html {
     let is_chosen = !params.get("slo").is_empty() && !params.is_all_namespaces();
     let objective = objectives.slos.iter().find(|status| is_chosen && metadata(status).name == params.get("slo"));
     html! {
-        (heading("Objectives", &Markup::default()))
+        (heading("Objectives", &Html::default()))
         @if let Some(status) = objective { (detail(params, status, why_not)) }
         (block("slos", "Error budgets", &html! { (list(params, &objectives.slos)) (left_out(objectives.left_out)) }))
         (block("maintenance", "Maintenance", &html! { (maintenance(params, &maintenances.maintenances)) (left_out(maintenances.left_out)) }))
@@ -57,7 +57,7 @@ fn spec(status: &SloStatus) -> v1::SloSpec {
 
 pub(crate) const HEADERS: [&str; 6] = ["Objective", "Workflows", "Target", "Runs", "Budget left", "State"];
 
-fn list(params: &Params, objectives: &[SloStatus]) -> Markup {
+fn list(params: &Params, objectives: &[SloStatus]) -> Html {
     html! {
         @if objectives.is_empty() {
             p class="empty" { "There are no objectives in " (across::place(params)) ". " code { "quorus slo --help" } " has an example." }
@@ -68,7 +68,7 @@ fn list(params: &Params, objectives: &[SloStatus]) -> Markup {
 }
 
 /// `own` are the parameters for the links of the row.
-pub(crate) fn row(params: &Params, own: &Params, status: &SloStatus) -> Vec<Markup> {
+pub(crate) fn row(params: &Params, own: &Params, status: &SloStatus) -> Vec<Html> {
     let (name, spec) = (metadata(status).name, spec(status));
     vec![
         html! { (across::tag(params, own)) a href=(own.with("slo", &name).link("objectives")) { (name) } },
@@ -80,7 +80,7 @@ pub(crate) fn row(params: &Params, own: &Params, status: &SloStatus) -> Vec<Mark
     ]
 }
 
-fn workflows(params: &Params, names: &[String]) -> Markup {
+fn workflows(params: &Params, names: &[String]) -> Html {
     let link = |name: &str| params.elsewhere().with("name", name).link("workflow");
     html! { @for (number, name) in names.iter().enumerate() { @if number > 0 { ", " } a href=(link(name)) { (name) } } }
 }
@@ -92,18 +92,18 @@ fn reached(status: &SloStatus) -> String {
 }
 
 /// The part of the error budget that is left.
-fn left(status: &SloStatus) -> Markup {
+fn left(status: &SloStatus) -> Html {
     let left = status.budget.saturating_sub(status.bad);
     gauge(if left * 4 < status.budget { Tone::Unsure } else { Tone::Good }, left, status.budget, &text::slo_left(status))
 }
 
 /// Who made an override, until when and why.
-pub(crate) fn overridden(made: &v1::Override) -> Markup {
+pub(crate) fn overridden(made: &v1::Override) -> Html {
     let by = made.by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
     html! { "by " (by) " " (when(made.since.as_ref())) ", ends " (when(made.until.as_ref())) ": " (made.reason) }
 }
 
-fn state(status: &SloStatus) -> Markup {
+fn state(status: &SloStatus) -> Html {
     let tone = match status {
         SloStatus { spent: true, overridden: None, .. } => Tone::Bad,
         SloStatus { spent: true, .. } => Tone::Unsure,
@@ -112,7 +112,7 @@ fn state(status: &SloStatus) -> Markup {
     badge(tone, text::slo_state(status))
 }
 
-fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup {
+fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Html {
     let (metadata, spec) = (metadata(status), spec(status));
     let window = spec.window.as_ref().map_or_else(|| "30d".to_owned(), quorus_language::format_duration);
     let of_workflows = format!("workflow={} parent=\"\"", spec.workflows.join(","));
@@ -136,7 +136,7 @@ fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup 
     let subject = format!("objective {}", metadata.name);
     let offers = offer::overrides(&command, &subject, "let changes begin although the budget is spent", status.overridden.is_some());
     let offers = Offers { address: params.link("objectives"), offers, ..Offers::default() };
-    let offers = if spec.when_spent() == v1::WhenSpent::HoldChanges { offers.show(why_not) } else { Markup::default() };
+    let offers = if spec.when_spent() == v1::WhenSpent::HoldChanges { offers.show(why_not) } else { Html::default() };
     chosen(
         "slo",
         &format!("Objective {}", metadata.name),
@@ -146,7 +146,7 @@ fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup 
     )
 }
 
-fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
+fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Html {
     let row = |status: &MaintenanceStatus| {
         let maintenance = status.maintenance.clone().unwrap_or_default();
         let (metadata, spec) = (maintenance.metadata.unwrap_or_default(), maintenance.spec.unwrap_or_default());

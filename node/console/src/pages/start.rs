@@ -9,7 +9,7 @@ pub(super) mod fields;
 use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_language::Schema;
 use quorus_node_request::wire::{errors, errors::reason, limits};
 use quorus_proto::v1;
@@ -208,7 +208,7 @@ impl Subject {
         Page::new(title, body).under("Workflows")
     }
 
-    fn form(&self, params: &Params, request: &str, filled: &Filled, command: &Markup) -> Markup {
+    fn form(&self, params: &Params, request: &str, filled: &Filled, command: &Html) -> Html {
         let kept = ["workflow", "again", "uid", AS_JSON].iter().fold(params.elsewhere(), |kept, name| kept.with(name, params.get(name)));
         let show = |number: usize, field: &Field| field.show(number, &filled.given, filled.sent, &filled.mistakes);
         html! {
@@ -229,7 +229,7 @@ impl Subject {
     }
 
     /// The command line that starts the same run as the form.
-    fn command(&self, params: &Params, name: &str, filled: &Filled) -> Markup {
+    fn command(&self, params: &Params, name: &str, filled: &Filled) -> Html {
         let input = fields::sample(&self.fields, &filled.given, filled.sent).map(|input| input.to_string()).unwrap_or_default();
         let options = [
             Question::text("input", "", "--input").filled(input),
@@ -243,6 +243,7 @@ impl Subject {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::Fragment as _;
 
     fn subject() -> Subject {
         let schema =
@@ -281,8 +282,8 @@ mod tests {
     #[test]
     fn a_read_only_visitor_gets_a_command() {
         let text = subject().page(&Params::parse("namespace=shop"), Some("It is read-only."), "", &Filled::default()).body;
-        assert!(offer::words(&text).contains(r#"quorus start failover -n shop --input '{"region":"..."}'"#), "{}", text.0);
-        assert!(!text.0.contains("<form"), "{}", text.0);
+        assert!(offer::words(&text).contains(r#"quorus start failover -n shop --input '{"region":"..."}'"#), "{}", text.source());
+        assert!(!text.source().contains("<form"), "{}", text.source());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The list of workflows, each with the results of its last runs.
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 use quorus_text as text;
 use quorus_views::report::Results;
@@ -51,7 +51,7 @@ fn body(
     runs: &[Result<Vec<v1::Run>, Status>],
     pending: &v1::ListApprovalsResponse,
     permitted: Permitted,
-) -> Markup {
+) -> Html {
     let next = answer.next_page_token.as_str();
     let rows: Vec<_> = answer.workflows.iter().zip(runs).map(|(workflow, runs)| row(params, workflow, runs, pending, permitted)).collect();
     html! {
@@ -73,7 +73,7 @@ fn row(
     runs: &Result<Vec<v1::Run>, Status>,
     pending: &v1::ListApprovalsResponse,
     permitted: Permitted,
-) -> Vec<Markup> {
+) -> Vec<Html> {
     let (metadata, known) = (metadata(version), runs.as_deref().unwrap_or_default());
     let (name, results, own) = (&metadata.name, Results::of(known), across::of_row(params, &metadata.namespace));
     let (tag, params) = (across::tag(params, &own), &own);

@@ -48,7 +48,7 @@ pub async fn check(
 
 /// For each of these definitions, the definitions in `state` that name it.
 pub fn users(state: &Draft<'_>, deleted: &[&DefinitionKey]) -> Result<BTreeMap<DefinitionKey, Vec<DefinitionKey>>, Status> {
-    let mut namespaces: BTreeSet<_> = deleted.iter().map(|key| Some(key.namespace.as_str()).filter(|_| !key.kind.is_shared)).collect();
+    let mut namespaces: BTreeSet<_> = deleted.iter().map(|key| (!key.kind.is_shared).then_some(key.namespace.as_str())).collect();
     if namespaces.contains(&None) {
         namespaces = [None].into();
     }

@@ -30,7 +30,7 @@ pub fn service(_arguments: TokenStream, item: TokenStream) -> TokenStream {
 }
 
 fn expand(mut service: ItemImpl) -> Result<TokenStream, Error> {
-    let Some((_, service_trait, _)) = service.trait_.clone() else {
+    let Some((service_trait, _)) = service.trait_.clone() else {
         return Err(Error::new_spanned(&service.self_ty, "expected `impl SERVICE for TYPE`"));
     };
     let (mut declarations, mut handlers) = (Vec::new(), Vec::new());

@@ -3,7 +3,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use data_encoding::HEXLOWER;
-use hmac::Mac as _;
+use hmac::{KeyInit as _, Mac as _};
 use quorus_proto::v1;
 use quorus_sdk::Client;
 use serde_json::json;

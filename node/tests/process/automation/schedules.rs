@@ -278,7 +278,7 @@ async fn a_time_that_has_come_fires_although_the_definition_is_changed() {
 /// The timestamp and the signature that a sender of Standard Webhooks adds to a body.
 fn signed(secret: &[u8], id: &str, body: &str) -> (String, String) {
     use base64::Engine as _;
-    use hmac::Mac as _;
+    use hmac::{KeyInit as _, Mac as _};
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs().to_string();
     let mut mac = hmac::Hmac::<sha2::Sha256>::new_from_slice(secret).unwrap();
     mac.update(format!("{id}.{now}.{body}").as_bytes());

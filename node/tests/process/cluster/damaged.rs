@@ -243,7 +243,7 @@ async fn a_damaged_file_is_removed_once_the_cluster_has_replaced_the_replica_tha
     apply(&client, once).await;
     for run in 0..48_u8 {
         // The inputs can't be compressed, and are too small for blob files. So most blocks have only rows of shard 1.
-        let text: String = (0..7_u8).map(|part| format!("{:x}", Sha256::digest([run, part]))).collect();
+        let text: String = (0..7_u8).map(|part| data_encoding::HEXLOWER.encode(&Sha256::digest([run, part]))).collect();
         let input = Some(v1::Payload { data: format!("\"{text}\"").into(), encoding: String::new() });
         let request = v1::StartRunRequest { workflow: "once".into(), run_id: format!("once-{run}"), input, ..Default::default() };
         client.start_run(request).await.unwrap();
@@ -275,7 +275,7 @@ async fn a_leader_whose_damaged_value_only_a_client_reads_hands_the_shard_over_a
     let client = cluster.client_of(2);
     apply(&client, &chain("chain", 3)).await;
     apply(&client, "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: once}\nspec: {steps: [{id: done, set: 1}]}\n").await;
-    let text: String = (0..100_u8).map(|part| format!("{:x}", Sha256::digest([part]))).collect();
+    let text: String = (0..100_u8).map(|part| data_encoding::HEXLOWER.encode(&Sha256::digest([part]))).collect();
     let input = Some(v1::Payload { data: format!("\"{text}\"").into(), encoding: String::new() });
     let request = v1::StartRunRequest { workflow: "once".into(), run_id: "r".into(), input: input.clone(), ..Default::default() };
     client.start_run(request).await.unwrap();

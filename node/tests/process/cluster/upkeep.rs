@@ -16,7 +16,7 @@ const ONE_SHARD: [(&str, &str); 1] = [("QUORUS_SHARDS", "1")];
 
 /// A text that is not compressed in files. It begins with [`mark`].
 fn text(name: &str, bytes: usize) -> String {
-    let hex: String = (0..bytes / 64).map(|part| format!("{:x}", Sha256::digest(format!("{name} {part}")))).collect();
+    let hex: String = (0..bytes / 64).map(|part| data_encoding::HEXLOWER.encode(&Sha256::digest(format!("{name} {part}")))).collect();
     // The mark has no hex digits. If a random id had four of them, too, compression would replace those.
     Sha256::digest(name)[..12].iter().map(|byte| char::from(b'g' + byte % 20)).chain(hex.chars().skip(12)).collect()
 }

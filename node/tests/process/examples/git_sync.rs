@@ -9,7 +9,7 @@ use std::{
 
 use axum::{Router, routing::post};
 use data_encoding::HEXLOWER;
-use hmac::Mac as _;
+use hmac::{KeyInit as _, Mac as _};
 use parking_lot::Mutex;
 use quorus_proto::v1::{self, RunStatus};
 

@@ -105,7 +105,7 @@ async fn older_files_are_compressed_and_the_commands_read_them() {
     let mut line: serde_json::Value = serde_json::from_str(last).unwrap();
     let number = line["number"].as_u64().unwrap() + 1;
     line["number"] = number.into();
-    line["before"] = format!("{:x}", Sha256::digest(last)).into();
+    line["before"] = data_encoding::HEXLOWER.encode(&Sha256::digest(last)).into();
     line["object"] = serde_json::json!({"name": "x".repeat(1 << 20)});
     let name = format!("{number:012}-{}.jsonl", &line["time"].as_str().unwrap()[..10]);
     std::fs::write(folder.join(name), format!("{line}\n")).unwrap();

@@ -253,7 +253,7 @@ async fn an_open_breaker_delays_attempts_uses_none_up_and_survives_a_restart() {
     let _worker = work(&cluster, "w", 1, &record, move |_| {
         let left = left.clone();
         async move {
-            match left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
+            match left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
                 Ok(_) => Err(TaskError::failed("Down", "it is down")),
                 Err(_) => Ok(Output::from(serde_json::json!(1))),
             }

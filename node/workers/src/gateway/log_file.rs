@@ -122,11 +122,11 @@ fn encoded(value: &impl Serialize) -> io::Result<Vec<u8>> {
 /// to it. Returns the size of the file.
 fn size_of_whole_lines(file: &File) -> io::Result<u64> {
     let size = file.metadata()?.len();
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if size > 0 {
         file.read_exact_at(&mut last, size - 1)?;
     }
-    if last == [b'\n'] {
+    if last == *b"\n" {
         return Ok(size);
     }
     let mut text = Vec::new();

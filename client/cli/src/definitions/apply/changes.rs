@@ -159,7 +159,7 @@ fn names(names: &[Name]) -> Vec<Value> {
 pub(super) fn report_all(mut failures: Vec<Failure>) -> Result<(), Failure> {
     let Some(last) = failures.pop() else { return Ok(()) };
     for failure in failures {
-        failure.report();
+        let _ = failure.report();
     }
     Err(last)
 }

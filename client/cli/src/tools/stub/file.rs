@@ -78,7 +78,7 @@ impl Default for Recorded {
 
 pub(super) fn read(source: &Source) -> Result<StubFile, Failure> {
     let file: StubFile =
-        serde_saphyr::from_str(&source.text).map_err(|error| Failure::usage(format!("{}: {}", source.name, read::yaml_mistake(&error))))?;
+        read::yaml(&source.text).map_err(|error| Failure::usage(format!("{}: {}", source.name, read::yaml_mistake(&error))))?;
     if file.api_version != quorus_language::API_VERSION || file.kind != "Stub" {
         let message = format!("{}: expected `api_version: {}` and `kind: Stub`", source.name, quorus_language::API_VERSION);
         return Err(Failure::usage(message));

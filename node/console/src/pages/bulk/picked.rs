@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 
 use crate::{
@@ -19,7 +19,7 @@ const FIELD: &str = "run.";
 pub(crate) const FORM: &str = "picked";
 
 /// The checkbox that selects a run.
-pub(crate) fn checkbox(run: &v1::Run) -> Markup {
+pub(crate) fn checkbox(run: &v1::Run) -> Html {
     html! {
         input type="checkbox" id={ "pick-" (run.run_uid) } form=(FORM) name={ (FIELD) (run.run_uid) }
             value={ (run.namespace) "/" (run.run_id) } aria-label={ "Select " (run.run_id) };
@@ -55,7 +55,7 @@ pub(super) fn retain(params: &Params, runs: &mut Vec<v1::Run>) {
 }
 
 /// The page for an empty selection.
-pub(super) fn none(params: &Params) -> Markup {
+pub(super) fn none(params: &Params) -> Html {
     html! {
         (heading("Change runs", &html! { a class="button" href=(params.elsewhere().link("runs")) { "Show the runs" } }))
         (result(Tone::Quiet, "No run is selected", &[]))
@@ -63,7 +63,7 @@ pub(super) fn none(params: &Params) -> Markup {
 }
 
 /// Links to the change in each namespace, with the words for what it finds there.
-pub(super) fn namespaces(found: &[(Params, String)]) -> Markup {
+pub(super) fn namespaces(found: &[(Params, String)]) -> Html {
     let row = |(params, count): &(Params, String)| vec![html! { a href=(params.link("bulk")) { (params.namespace()) } }, html! { (count) }];
     html! {
         (result(Tone::Waiting, "Choose a namespace", &[html! { "A change is made in one namespace at a time. Nothing has been changed yet." }]))

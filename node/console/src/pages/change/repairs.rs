@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, OnItemFailure, Plan, PlannedKind, SkipCause, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use quorus_text as text;
@@ -61,13 +61,13 @@ impl<'p> Repairs<'p> {
     }
 
     /// The buttons for the whole run. `run` is the newest run with its id, and has its steps.
-    pub(crate) fn for_run(&self, params: &Params, run: &v1::Run) -> Markup {
+    pub(crate) fn for_run(&self, params: &Params, run: &v1::Run) -> Html {
         let subject = Subject { repairs: self, params, run, effects: Effects::new(self.plan, run) };
         subject.show(subject.of_run())
     }
 
     /// The buttons for the selected step or item of the run.
-    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState) -> Markup {
+    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState) -> Html {
         let subject = Subject { repairs: self, params, run, effects: Effects::new(self.plan, run) };
         subject.show(subject.of_step(step))
     }
@@ -82,7 +82,7 @@ struct Subject<'r> {
 }
 
 impl Subject<'_> {
-    fn show(&self, offers: Vec<Offer>) -> Markup {
+    fn show(&self, offers: Vec<Offer>) -> Html {
         let Self { params, run, .. } = self;
         let fields = vec![("request", format!("console-{}-{}", run.run_uid, run.sequence)), ("uid", run.run_uid.clone())];
         Offers { address: params.link("run"), fields, offers, ..Offers::default() }.show(None)
@@ -238,7 +238,7 @@ impl Subject<'_> {
         Offer { effects, fields: vec![("step", step.step.clone())], confirm: "Restart".to_owned(), ..offer }
     }
 
-    fn continuation(&self, Continuation { undone, again, then, kept }: &Continuation) -> Markup {
+    fn continuation(&self, Continuation { undone, again, then, kept }: &Continuation) -> Html {
         let (own, latest) = (self.run.workflow_version, self.repairs.latest);
         let remedy = if self.has_ended() { "start it again" } else { "migrate it first" };
         html! {
@@ -370,7 +370,7 @@ fn choices(values: &[String]) -> Vec<(String, String)> {
 }
 
 /// Lines that each say what happens to some steps. Lines without steps are left out.
-fn lines(lines: &[(Tone, &str, &[String])]) -> Markup {
+fn lines(lines: &[(Tone, &str, &[String])]) -> Html {
     let lines: Vec<_> = lines.iter().filter(|(_, _, steps)| !steps.is_empty()).collect();
     html! {
         @if !lines.is_empty() {
@@ -387,7 +387,7 @@ fn lines(lines: &[(Tone, &str, &[String])]) -> Markup {
     }
 }
 
-fn note(text: &str) -> Markup {
+fn note(text: &str) -> Html {
     html! { p class="quiet" { (text) } }
 }
 
@@ -397,10 +397,12 @@ mod tests {
     use crate::{
         offer::words,
         pages::run::testing::{RELEASE, definition, held, step},
+        parts::Fragment as _,
     };
 
-    fn changes(shown: &Markup) -> String {
-        let names = shown.0.split("data-offer=\"").skip(1).filter_map(|rest| rest.split('"').next());
+    fn changes(shown: &Html) -> String {
+        let source = shown.source();
+        let names = source.split("data-offer=\"").skip(1).filter_map(|rest| rest.split('"').next());
         names.collect::<Vec<_>>().join(" ")
     }
 
@@ -453,7 +455,7 @@ mod tests {
         let (definition, run) = (definition(RELEASE), held());
         let shown = Repairs { plan: Some(&definition.plan), possible: ALL, latest: 2, ..Repairs::default() }
             .for_run(&Params::parse("id=r&namespace=shop"), &run);
-        assert!(shown.0.contains(r#"action="run?id=r&amp;namespace=shop""#), "{}", shown.0);
+        assert!(shown.source().contains(r#"action="run?id=r&amp;namespace=shop""#), "{}", shown.source());
         let text = words(&shown);
         for part in [
             "Executed again deploy Then announce Results kept build migrate hosts",
@@ -474,7 +476,7 @@ mod tests {
         let repairs = Repairs { plan: Some(&definition.plan), possible, ..Repairs::default() };
         let of_run = repairs.for_run(&Params::default(), &run);
         assert_eq!(changes(&of_run), "retry terminate annotate");
-        assert!(words(&of_run).contains("Undone now hosts[0].copy"), "{}", of_run.0);
+        assert!(words(&of_run).contains("Undone now hosts[0].copy"), "{}", of_run.source());
         assert_eq!(changes(&repairs.for_step(&Params::default(), &run, &step("hosts[0].copy", StepStatus::Succeeded))), "skip");
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{GetClusterStatusResponse, NodeState, NodeStatus, ReplicaMove, ShardStatus};
 use quorus_text::{ShardGroup, moved_shards, plural, shard_groups, shard_names, shard_problem};
 
@@ -60,7 +60,7 @@ impl Role {
     }
 }
 
-pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
+pub(super) fn map(status: &GetClusterStatusResponse) -> Html {
     let mut regions: BTreeMap<(bool, &str), Vec<&NodeStatus>> = BTreeMap::new();
     for node in &status.nodes {
         let region = node.labels.get(REGION).map_or("", String::as_str);
@@ -93,7 +93,7 @@ pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
     }
 }
 
-fn region_head(status: &GetClusterStatusResponse, region: &str, nodes: &[&NodeStatus]) -> Markup {
+fn region_head(status: &GetClusterStatusResponse, region: &str, nodes: &[&NodeStatus]) -> Html {
     let led = status.shards.iter().filter(|shard| nodes.iter().any(|node| Role::of(status, node, shard) == Role::Leads)).count();
     html! {
         div class="titled" {
@@ -108,7 +108,7 @@ fn region_head(status: &GetClusterStatusResponse, region: &str, nodes: &[&NodeSt
     }
 }
 
-fn node(status: &GetClusterStatusResponse, groups: &[ShardGroup<'_>], node: &NodeStatus) -> Markup {
+fn node(status: &GetClusterStatusResponse, groups: &[ShardGroup<'_>], node: &NodeStatus) -> Html {
     let (tone, state) = match node.state() {
         _ if !node.reachable => (Tone::Bad, "does not answer"),
         NodeState::Drained => (Tone::Paused, "drained"),

@@ -3,7 +3,7 @@
 mod map;
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, ReplicaMove, ShardState};
 use quorus_text::{
     ShardGroup, WorkStop, groups_summary, lacking_replicas, lacks_replica, move_progress, move_reason, moved_shards, plural, shard_groups,
@@ -28,7 +28,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     Ok(visitor.show(&params, Page::new("Cluster", body(&status))))
 }
 
-fn body(status: &GetClusterStatusResponse) -> Markup {
+fn body(status: &GetClusterStatusResponse) -> Html {
     let reasons = problems(status);
     let stop = work_stop(status);
     let (tone, words) = if stop.is_some() {
@@ -91,12 +91,12 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
 }
 
 /// The ways to recover from a stop of work.
-pub(crate) fn remedies(stop: &WorkStop) -> Vec<Markup> {
+pub(crate) fn remedies(stop: &WorkStop) -> Vec<Html> {
     stop.remedies.iter().map(|remedy| html! { (with_code(remedy)) "." }).collect()
 }
 
 /// Describes the problems of nodes and shards. Empty if there are none.
-pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
+pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Html> {
     let mut problems = Vec::new();
     if let Some(held) = &status.held {
         problems
@@ -135,7 +135,7 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
     problems
 }
 
-fn moves(moves: &[ReplicaMove]) -> Markup {
+fn moves(moves: &[ReplicaMove]) -> Html {
     let node = |node: u64| if node == 0 { "none".to_owned() } else { format!("node {node}") };
     let row = |moved: &ReplicaMove| {
         vec![
@@ -154,7 +154,7 @@ fn moves(moves: &[ReplicaMove]) -> Markup {
 
 const SHARD_HEADERS: [&str; 5] = ["Shard", "Leader", "Replicas on", "Health", "Term"];
 
-fn group_row(status: &GetClusterStatusResponse, group: &ShardGroup<'_>) -> Vec<Markup> {
+fn group_row(status: &GetClusterStatusResponse, group: &ShardGroup<'_>) -> Vec<Html> {
     let shard = group.status;
     let is_silent = |id: &u64| status.nodes.iter().any(|node| node.node_id == *id && !node.reachable);
     let replicas: Vec<_> =

@@ -1,6 +1,6 @@
 //! The budgets of limits, and how much of them is used.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, LimitStatus, LimitUse};
 use quorus_text as text;
 use quorus_views::report::amount;
@@ -16,7 +16,7 @@ const BUDGET_KEYS: usize = 12;
 /// From this share on, a budget is shown as nearly used up.
 const NEARLY: f64 = 0.8;
 
-pub(super) fn budgets(params: &Params, answer: &Result<v1::ListLimitsResponse, Status>) -> Markup {
+pub(super) fn budgets(params: &Params, answer: &Result<v1::ListLimitsResponse, Status>) -> Html {
     html! {
         section id="budgets" {
             h2 { "Budgets" }
@@ -34,7 +34,7 @@ pub(super) fn budgets(params: &Params, answer: &Result<v1::ListLimitsResponse, S
 }
 
 /// `None` if the limit has no budget.
-fn card(params: &Params, status: &LimitStatus) -> Option<Markup> {
+fn card(params: &Params, status: &LimitStatus) -> Option<Html> {
     let limit = status.limit.as_ref()?;
     let (name, spec) = (&limit.metadata.as_ref()?.name, limit.spec.as_ref()?);
     let budget = spec.budget.as_ref()?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_views::report::{Period, amount, instant};
 
 use super::{
@@ -54,7 +54,7 @@ fn percent(part: f64) -> String {
 
 /// Draws the usage of one unit. `ranking` has the groups, that with the most usage first. `link` is the address of the
 /// runs that started in a span of time. `choices` are shown beside the title.
-pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Markup, link: impl Fn(i64, i64) -> String) -> Markup {
+pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Html, link: impl Fn(i64, i64) -> String) -> Html {
     let (period, groups) = (sums.report.current, || sums.usage.get(unit).into_iter().flatten());
     let (begin, length) = bars_of(period, groups().filter_map(|(_, minutes)| minutes.keys().next().copied()).min().unwrap_or(0));
     // Each bar has the usage of the groups with a colour, and then that of the others.

@@ -11,7 +11,7 @@ mod sums;
 use std::collections::BTreeSet;
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
 use quorus_text as text;
@@ -71,7 +71,7 @@ async fn read(visitor: &Visitor, params: &Params, now: i64) -> Result<Sums, Stat
 }
 
 /// Links to the usual periods.
-fn periods(params: &Params, now: i64) -> Markup {
+fn periods(params: &Params, now: i64) -> Html {
     let first_day = |time: i64| format!("{}-01", instant(time).get(..7).unwrap_or_default());
     let this_month = first_day(now);
     let last_month = first_day(Period::of(&this_month, None, now, "").map_or(now, |month| month.since) - 1);
@@ -92,7 +92,7 @@ fn periods(params: &Params, now: i64) -> Markup {
     }
 }
 
-fn choices(params: &Params, sums: Option<&Sums>) -> Markup {
+fn choices(params: &Params, sums: Option<&Sums>) -> Html {
     let by = or(params.get("by"), BY);
     let mut labels: BTreeSet<&str> = sums.iter().flat_map(|sums| &sums.labels).map(String::as_str).collect();
     labels.extend(by.strip_prefix("label."));
@@ -127,7 +127,7 @@ fn used(figures: &Figures, unit: &str) -> f64 {
 }
 
 /// A bar that is filled to a share from 0 to 1. A number beside it says the same.
-fn meter(share: f64, class: &str) -> Markup {
+fn meter(share: f64, class: &str) -> Html {
     let width = if share.is_nan() { 0.0 } else { share.clamp(0.0, 1.0) * 100.0 };
     html! { svg class={ "filled " (class) } aria-hidden="true" { rect width={ (format!("{width:.1}")) "%" } height="100%" {} } }
 }
@@ -143,7 +143,7 @@ fn runs(params: &Params, since: i64, until: i64, condition: &str) -> String {
     params.elsewhere().with("filter", filter.trim()).link("runs")
 }
 
-fn figures(params: &Params, sums: &Sums) -> Markup {
+fn figures(params: &Params, sums: &Sums) -> Html {
     let Report { total, groups, current, .. } = &sums.report;
     let units: BTreeSet<&str> = total.current.usage.keys().chain(total.previous.usage.keys()).map(String::as_str).collect();
     let unit = [params.get("unit"), "usd"].into_iter().find(|unit| units.contains(unit)).or(units.first().copied());
@@ -184,9 +184,9 @@ fn figures(params: &Params, sums: &Sums) -> Markup {
 }
 
 /// Says which runs were not read in time.
-fn unread(params: &Params, sums: &Sums) -> Markup {
+fn unread(params: &Params, sums: &Sums) -> Html {
     let (words, what) = match sums.cut_at() {
-        _ if sums.is_comparable() => return Markup::default(),
+        _ if sums.is_comparable() => return Html::default(),
         Some(cut) => (
             format!("Only the newest {} are counted", text::plural(sums.report.total.current.runs as usize, "run")),
             format!("Runs that started before {} are left out. ", moment(cut)),
@@ -208,7 +208,7 @@ fn hours_saved(figures: &Figures) -> Option<String> {
     figures.minutes_saved.map(|minutes| format!("{:.1}h", minutes / 60.0))
 }
 
-fn totals(sums: &Sums, units: &BTreeSet<&str>) -> Markup {
+fn totals(sums: &Sums, units: &BTreeSet<&str>) -> Html {
     let Compared { current, previous } = &sums.report.total;
     let fact = |name: &str, figure: &dyn Fn(&Figures) -> Option<String>, trend: Option<String>| {
         html! {
@@ -258,7 +258,7 @@ fn columns<'a>(unit: Option<&'a str>, has_counts: bool) -> Vec<Column<'a>> {
     ]
 }
 
-fn table(params: &Params, sums: &Sums, unit: Option<&str>, ranking: &[(&Group, &Compared)]) -> Markup {
+fn table(params: &Params, sums: &Sums, unit: Option<&str>, ranking: &[(&Group, &Compared)]) -> Html {
     let Report { by, current, total, .. } = &sums.report;
     let compares = sums.is_comparable() && total.previous.runs > 0;
     let mut columns = columns(unit, sums.has_counts);

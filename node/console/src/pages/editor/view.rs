@@ -1,6 +1,6 @@
 //! The markup of the editor: the text at the left, and what follows from it at the right.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::RoleName;
 use quorus_language::{Diagnostic, applying::Definition};
 use quorus_proto::REASON_CHARS_MAX;
@@ -22,7 +22,7 @@ use crate::{
 /// The largest number of mistakes and warnings that are listed.
 const MISTAKES_SHOWN: usize = 100;
 
-pub(super) fn page(params: &Params, fields: &Params, text: &str, checked: &Checked, stage: &Stage) -> Markup {
+pub(super) fn page(params: &Params, fields: &Params, text: &str, checked: &Checked, stage: &Stage) -> Html {
     let buttons = html! {
         button id="check" name="change" value="check" { "Check" }
         button id="review" name="change" value="review" class=[matches!(stage, Stage::Checked).then_some("primary")] { "Review changes" }
@@ -72,7 +72,7 @@ fn is_marked(checked: &Checked, line: u32) -> bool {
     checked.diagnostics.iter().take(MISTAKES_SHOWN).any(|diagnostic| diagnostic.line == line)
 }
 
-fn findings(checked: &Checked) -> Markup {
+fn findings(checked: &Checked) -> Html {
     let (all, mistakes) = (checked.diagnostics.len(), checked.mistakes());
     // The graph shows a compensation inside of its step.
     let planned = || checked.plans.iter().flat_map(|(_, steps)| steps);
@@ -106,7 +106,7 @@ fn findings(checked: &Checked) -> Markup {
     }
 }
 
-fn finding(diagnostic: &Diagnostic) -> Markup {
+fn finding(diagnostic: &Diagnostic) -> Html {
     let Diagnostic { line, column, length, message, label, hint, related, .. } = diagnostic;
     let (tone, word) = if diagnostic.is_error() { (Tone::Bad, "Mistake") } else { (Tone::Unsure, "Warning") };
     let related = related.as_ref().map(|related| format!("line {}: {}", related.line, related.message)).unwrap_or_default();
@@ -121,7 +121,7 @@ fn finding(diagnostic: &Diagnostic) -> Markup {
 }
 
 /// The graph of the workflow with the name `shown`, or of the first one.
-fn drawing(checked: &Checked, shown: &str) -> Markup {
+fn drawing(checked: &Checked, shown: &str) -> Html {
     let Some((shown, steps)) = checked.plans.iter().find(|(name, _)| name == shown).or(checked.plans.first()) else {
         return html! { p class="empty" { "The graph of a workflow appears here when it has no mistakes." } };
     };
@@ -135,7 +135,7 @@ fn drawing(checked: &Checked, shown: &str) -> Markup {
     }
 }
 
-fn title(params: &Params, definition: &Definition) -> Markup {
+fn title(params: &Params, definition: &Definition) -> Html {
     html! {
         span class="quiet" { (definition.kind.name) } b { (definition.metadata.name) }
         @if let Some(namespace) = definition.namespace().filter(|namespace| namespace != params.namespace()) {
@@ -144,11 +144,11 @@ fn title(params: &Params, definition: &Definition) -> Markup {
     }
 }
 
-fn warnings(warnings: &[String]) -> Markup {
+fn warnings(warnings: &[String]) -> Html {
     html! { @for warning in warnings { p class="unsure" { (Tone::Unsure.icon()) " " (with_code(&sentence(warning))) } } }
 }
 
-fn changes(params: &Params, review: &Review, why: Option<&str>, reason: &str) -> Markup {
+fn changes(params: &Params, review: &Review, why: Option<&str>, reason: &str) -> Html {
     let count = review.differing();
     html! {
         div class="listed" {
@@ -176,7 +176,7 @@ fn changes(params: &Params, review: &Review, why: Option<&str>, reason: &str) ->
     }
 }
 
-fn change(params: &Params, change: &Change) -> Markup {
+fn change(params: &Params, change: &Change) -> Html {
     html! {
         section class="change" {
             h3 {
@@ -199,7 +199,7 @@ fn change(params: &Params, change: &Change) -> Markup {
     }
 }
 
-fn applied(params: &Params, outcome: &Outcome) -> Markup {
+fn applied(params: &Params, outcome: &Outcome) -> Html {
     html! {
         div class="listed" data-applied[outcome.failed.is_none()] {
             h2 { @if outcome.failed.is_none() { (badge(Tone::Good, "Applied")) } @else { (badge(Tone::Bad, "Not all was applied")) } }
@@ -230,7 +230,7 @@ fn applied(params: &Params, outcome: &Outcome) -> Markup {
 }
 
 /// Links to the pages of a definition that was applied.
-fn links(definition: &Definition) -> Markup {
+fn links(definition: &Definition) -> Html {
     let namespace = definition.namespace().filter(|namespace| namespace != quorus_language::DEFAULT_NAMESPACE).unwrap_or_default();
     let link = |page: &str, field: &str| Params::default().with("namespace", &namespace).with(field, &definition.metadata.name).link(page);
     html! {

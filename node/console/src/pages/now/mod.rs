@@ -11,7 +11,7 @@ mod subjects;
 use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, ShardState};
 use quorus_text::{WorkStop, results::WITHOUT_POLLS, work_stop};
 use tokio::time::Instant;
@@ -219,14 +219,14 @@ fn no_answer(status: &Status) -> WorkStop {
     }
 }
 
-fn stop_verdict(stop: &WorkStop) -> Markup {
+fn stop_verdict(stop: &WorkStop) -> Html {
     verdict(Tone::Bad, &stop.what, &cluster::remedies(stop))
 }
 
 /// The page while nothing else can be read.
-fn stopped(stop: &WorkStop, cluster: Option<Subject>) -> Markup {
+fn stopped(stop: &WorkStop, cluster: Option<Subject>) -> Html {
     html! {
-        (heading("Now", &Markup::default()))
+        (heading("Now", &Html::default()))
         (stop_verdict(stop))
         div id="stopped" class="now now-problems" data-live {
             @if let Some(subject) = &cluster { (list_of(subject)) }
@@ -235,7 +235,7 @@ fn stopped(stop: &WorkStop, cluster: Option<Subject>) -> Markup {
     }
 }
 
-fn body(params: &Params, answers: &Answers) -> Markup {
+fn body(params: &Params, answers: &Answers) -> Html {
     let needs = answers.needs();
     let mut subjects: Vec<Subject> = answers.cluster.iter().map(|answer| subjects::ill_cluster(params, answer)).collect();
     subjects.extend(answers.queues.iter().map(|answer| subjects::unserved_queues(params, answer)));
@@ -306,7 +306,7 @@ fn body(params: &Params, answers: &Answers) -> Markup {
     }
 }
 
-fn list_of(subject: &Subject) -> Markup {
+fn list_of(subject: &Subject) -> Html {
     html! {
         @if !subject.rows.is_empty() {
             section id=(subject.id) class=[(subject.id == "approvals").then_some("approval-list")] {
@@ -360,7 +360,7 @@ fn cut(answers: &Answers) -> Vec<&'static str> {
 }
 
 /// The title of a list of problems, with their number and a link to all of them.
-fn title(tone: Tone, words: &str, count: usize, address: &str) -> Markup {
+fn title(tone: Tone, words: &str, count: usize, address: &str) -> Html {
     let name = html! { span class=(tone.class()) { (tone.icon()) } (words) span class="quiet" { (count) } };
     overview::title(&name, address, &if count > LISTED { format!("Show all {count}") } else { "Show".to_owned() })
 }

@@ -1,6 +1,6 @@
 //! The part of the first page that shows what the cluster does: figures, a chart, the latest runs, and what comes next.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, RunStatus};
 use quorus_text as text;
 use quorus_views::report::Results;
@@ -35,7 +35,7 @@ fn whole_runs(answers: &Answers, day: &Counts, status: Option<RunStatus>) -> (St
 }
 
 /// The title of a section, and a link at its right.
-pub(super) fn title(name: &Markup, address: &str, words: &str) -> Markup {
+pub(super) fn title(name: &Html, address: &str, words: &str) -> Html {
     html! { div class="now-title" { h2 { (name) } a href=(address) { (words) (icon("right")) } } }
 }
 
@@ -57,7 +57,7 @@ fn success(rated: &v1::ListRunsResponse) -> (String, String) {
 }
 
 /// A row of figures. Each is a link to its page. Those that the visitor can't see are left out.
-pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
+pub(super) fn figures(params: &Params, answers: &Answers) -> Html {
     let (elsewhere, of_day) = (params.elsewhere(), params.elsewhere().with("since", SINCE));
     let figure = |address: String, name: &str, value: String, note: &str| {
         html! { li { a href=(address) { (name) b { (value) } span { (note) } } } }
@@ -99,7 +99,7 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
 }
 
 /// The chart of the last day, the latest runs, the next firings of schedules, and the budgets of objectives.
-pub(super) fn activity(params: &Params, answers: &Answers) -> Markup {
+pub(super) fn activity(params: &Params, answers: &Answers) -> Html {
     let (elsewhere, of_day) = (params.elsewhere(), params.elsewhere().with("since", SINCE));
     let (schedules, objectives) = (next_firings(params, answers), budgets(params, answers));
     let side =
@@ -143,7 +143,7 @@ pub(super) fn activity(params: &Params, answers: &Answers) -> Markup {
 }
 
 /// The schedules that fire next.
-fn next_firings(params: &Params, answers: &Answers) -> Vec<Markup> {
+fn next_firings(params: &Params, answers: &Answers) -> Vec<Html> {
     fn next(state: &v1::ScheduleState) -> Option<(prost_types::Timestamp, &str)> {
         Some((state.next.first().filter(|_| state.pause.is_none())?.due_at?, &state.schedule.as_ref()?.metadata.as_ref()?.name))
     }
@@ -160,7 +160,7 @@ fn next_firings(params: &Params, answers: &Answers) -> Vec<Markup> {
 }
 
 /// The objectives of whose budgets least is left.
-fn budgets(params: &Params, answers: &Answers) -> Vec<Markup> {
+fn budgets(params: &Params, answers: &Answers) -> Vec<Html> {
     let left = |status: &v1::SloStatus| (status.budget.saturating_sub(status.bad) * 100).checked_div(status.budget).unwrap_or(100);
     let answered = chosen(params, answers.needs()).into_iter().flat_map(|needs| &needs.objectives);
     let mut objectives: Vec<_> = answered.flat_map(|answer| &answer.slos).collect();
@@ -197,7 +197,7 @@ mod tests {
         };
         let schedules = vec![schedule("weekly", 9, false), schedule("paused", 1, true), schedule("hourly", 5, false)];
         let answers = with(Needs { schedules: Ok(v1::ListSchedulesResponse { schedules, ..Default::default() }), ..no_needs("default") });
-        let lines: Vec<_> = next_firings(&Params::default(), &answers).into_iter().map(Markup::into_string).collect();
+        let lines: Vec<_> = next_firings(&Params::default(), &answers).into_iter().map(Html::into_string).collect();
         assert!(lines.len() == 2 && lines[0].contains("hourly") && lines[1].contains("weekly"), "{lines:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::failed_step;
 use quorus_node_request::labels;
 use quorus_proto::v1::{self, BreakerState, FiringStatus};
@@ -35,7 +35,7 @@ pub(super) struct Subject {
     /// The page that lists all such things.
     pub(super) address: String,
     pub(super) headers: &'static [&'static str],
-    pub(super) rows: Vec<Vec<Markup>>,
+    pub(super) rows: Vec<Vec<Html>>,
 }
 
 /// The parameters of a list that has things of these namespaces.
@@ -56,8 +56,8 @@ fn to_all<T>(params: &Params, things: &[(Params, T)]) -> Params {
 }
 
 /// The step that has failed, and its message.
-fn why(failure: Option<&v1::Failure>) -> Markup {
-    let Some(failure) = failure else { return Markup::default() };
+fn why(failure: Option<&v1::Failure>) -> Html {
+    let Some(failure) = failure else { return Html::default() };
     let (step, message) =
         failed_step(&failure.message).map_or((None, failure.message.as_str()), |(step, rest)| (Some(step.to_string()), rest));
     let message = if message.is_empty() { failure.r#type.as_str() } else { message };

@@ -6,7 +6,7 @@ mod denials;
 mod overrides;
 
 use axum::{http::StatusCode, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, PolicyMode, PolicyPoint, PolicyStatus};
 use quorus_text as text;
@@ -68,7 +68,7 @@ fn spec(status: &PolicyStatus) -> v1::PolicySpec {
 }
 
 /// The mode of a policy, and what follows from a violation.
-fn mode(spec: &v1::PolicySpec) -> (Markup, &'static str) {
+fn mode(spec: &v1::PolicySpec) -> (Html, &'static str) {
     let (tone, follows) = match spec.mode() {
         PolicyMode::Enforce => (Tone::Good, "is denied"),
         PolicyMode::Warn => (Tone::Unsure, "is recorded, and the caller gets a warning"),
@@ -85,16 +85,16 @@ fn judged(at: PolicyPoint) -> &'static str {
     }
 }
 
-fn condition(text: &str) -> Markup {
+fn condition(text: &str) -> Html {
     html! { @if !text.is_empty() { code class="condition" { (text) } } }
 }
 
 impl View {
-    fn link(&self, policy: &str) -> Markup {
+    fn link(&self, policy: &str) -> Html {
         html! { a href=(self.params.elsewhere().with("policy", policy).with("since", self.params.get("since")).link("policies")) { (policy) } }
     }
 
-    fn all(&self) -> Markup {
+    fn all(&self) -> Html {
         let row = |status: &PolicyStatus| {
             let (metadata, spec) = (metadata(status), spec(status));
             let denied = self.denials.found.iter().filter(|denial| denial.policy == metadata.name).count();
@@ -130,7 +130,7 @@ impl View {
         }
     }
 
-    fn detail(&self, status: &PolicyStatus) -> Markup {
+    fn detail(&self, status: &PolicyStatus) -> Html {
         let (metadata, spec) = (metadata(status), spec(status));
         let (mode, follows) = mode(&spec);
         let rule = vec![
@@ -180,13 +180,13 @@ impl View {
     }
 
     /// Warns that the last change may not be in force everywhere.
-    fn unconfirmed(&self) -> Markup {
+    fn unconfirmed(&self) -> Html {
         let shards: Vec<_> = self.params.get("unconfirmed").split(',').filter(|shard| shard.parse::<u32>().is_ok()).collect();
         let why = html! { "The leaders of these shards had not confirmed it, and may not know it yet: " (shards.join(", ")) };
         html! { @if !shards.is_empty() { (result(Tone::Unsure, "The change is recorded", &[why])) } }
     }
 
-    fn denials(&self, is_shown: impl Fn(&Denial) -> bool) -> Markup {
+    fn denials(&self, is_shown: impl Fn(&Denial) -> bool) -> Html {
         let found: Vec<_> = self.denials.found.iter().filter(|denial| is_shown(denial)).collect();
         let rows: Vec<_> = found.iter().take(DENIALS_SHOWN).map(|denial| self.denial(denial)).collect();
         let runs = self.params.elsewhere().with("filter", &format!("error={}", quorus_engine::failure_type::POLICY_DENIED));
@@ -215,7 +215,7 @@ impl View {
         }
     }
 
-    fn denial(&self, denial: &Denial) -> Vec<Markup> {
+    fn denial(&self, denial: &Denial) -> Vec<Html> {
         let own = across::of_row(&self.params, &denial.namespace);
         let run = own.to_run(&denial.run_id, &denial.run_uid).with("step", &denial.step).link("run");
         vec![

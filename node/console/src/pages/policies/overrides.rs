@@ -1,7 +1,7 @@
 //! Overrides of policies: those in force, the dialogs that begin and end one, and their form.
 
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_language::DEFAULT_NAMESPACE;
 use quorus_proto::v1::{self, PolicyPoint, PolicyStatus};
 use quorus_text::{override_scope, shell_word};
@@ -57,13 +57,13 @@ impl<'a> Scope<'a> {
 }
 
 /// Shows the one change with this name, as `adapt` changes it.
-fn only(view: &View, mut offers: Offers, change: &str, adapt: impl Fn(Offer) -> Offer) -> Markup {
+fn only(view: &View, mut offers: Offers, change: &str, adapt: impl Fn(Offer) -> Offer) -> Html {
     offers.offers = offers.offers.into_iter().filter(|offer| offer.change == change).map(adapt).collect();
     offers.show(view.why_not.as_deref())
 }
 
 /// The button that overrides a policy. Its dialog asks for the scope.
-pub(super) fn of_policy(view: &View, status: &PolicyStatus) -> Markup {
+pub(super) fn of_policy(view: &View, status: &PolicyStatus) -> Html {
     let chosen = if view.params.is_all_namespaces() { "" } else { view.params.namespace() };
     let namespace = Question::text("within", "Only in the namespace", "-n").filled(chosen);
     only(view, Scope::default().offers(view, &metadata(status).name), "override", |mut offer| {
@@ -77,8 +77,8 @@ pub(super) fn of_policy(view: &View, status: &PolicyStatus) -> Markup {
 }
 
 /// The button that overrides a policy for the run of a denial, or a note that this was done.
-pub(super) fn of_denial(view: &View, denial: &Denial) -> Markup {
-    let Some(status) = view.policies.iter().find(|status| metadata(status).name == denial.policy) else { return Markup::default() };
+pub(super) fn of_denial(view: &View, denial: &Denial) -> Html {
+    let Some(status) = view.policies.iter().find(|status| metadata(status).name == denial.policy) else { return Html::default() };
     let own = across::of_row(&view.params, &denial.namespace);
     let scope = Scope { namespace: own.namespace(), workflow: &denial.workflow, run_id: &denial.run_id };
     if status.overrides.iter().any(|made| Scope::of(made).covers(scope)) {
@@ -90,7 +90,7 @@ pub(super) fn of_denial(view: &View, denial: &Denial) -> Markup {
 }
 
 /// The overrides of some policies that are in force. Empty if there are none.
-pub(super) fn in_force(view: &View, policies: &[PolicyStatus]) -> Markup {
+pub(super) fn in_force(view: &View, policies: &[PolicyStatus]) -> Html {
     let row = |status: &PolicyStatus, made: &v1::PolicyOverride| {
         let (name, scope) = (metadata(status).name, Scope::of(made));
         vec![

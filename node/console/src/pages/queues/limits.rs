@@ -1,6 +1,6 @@
 //! Limits: the permits in use, the state of breakers, and the use of budgets.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, BreakerState, LimitStatus, LimitUse};
 use quorus_text as text;
 
@@ -22,7 +22,7 @@ fn spec(status: &LimitStatus) -> v1::LimitSpec {
     status.limit.as_ref().and_then(|limit| limit.spec.clone()).unwrap_or_default()
 }
 
-pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
+pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Html {
     let row = |status: &LimitStatus| {
         let spec = spec(status);
         let sum = |of: fn(&LimitUse) -> u32| status.uses.iter().map(|used| u64::from(of(used))).sum::<u64>();
@@ -53,22 +53,22 @@ pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
 }
 
 /// How much of a limit's budget is used. Empty if it has none.
-fn budget(spec: &v1::LimitSpec, used: f64) -> Markup {
-    let Some(budget) = &spec.budget else { return Markup::default() };
+fn budget(spec: &v1::LimitSpec, used: f64) -> Html {
+    let Some(budget) = &spec.budget else { return Html::default() };
     let words = format!("{} of {} {}", text::amount((used * 100.0).ceil() / 100.0), text::amount(budget.limit), budget.unit);
     gauge(if used < budget.limit { Tone::Busy } else { Tone::Bad }, (used / budget.limit * 1000.0) as u64, 1000, &words)
 }
 
-fn breaker(state: BreakerState) -> Markup {
+fn breaker(state: BreakerState) -> Html {
     match state {
-        BreakerState::Unspecified => Markup::default(),
+        BreakerState::Unspecified => Html::default(),
         BreakerState::Closed => badge(Tone::Good, "closed"),
         BreakerState::HalfOpen => badge(Tone::Unsure, "half open"),
         BreakerState::Open => badge(Tone::Bad, "open"),
     }
 }
 
-pub(super) fn detail(params: &Params, status: &LimitStatus, why_not: Option<&str>) -> Markup {
+pub(super) fn detail(params: &Params, status: &LimitStatus, why_not: Option<&str>) -> Html {
     let spec = spec(status);
     let by = status.changed_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
     let about = vec![

@@ -7,7 +7,7 @@ mod limits;
 mod workers;
 
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, QueueStatus, SelectorDemand, Switched};
 use quorus_text as text;
 use tonic::Status;
@@ -52,12 +52,12 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     Ok(visitor.show(&params, Page::new("Queues", body(&params, &answers, why_not.as_deref()))))
 }
 
-fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Markup {
+fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Html {
     let Answers { queues, workers, limits, limit } = answers;
     let queue = queues.queues.iter().find(|queue| !queue.queue.is_empty() && queue.queue == params.get("queue"));
     let worker = workers.workers.iter().find(|worker| !worker.name.is_empty() && worker.name == params.get("worker"));
     html! {
-        (heading("Queues", &Markup::default()))
+        (heading("Queues", &Html::default()))
         @if let Some(queue) = queue.filter(|_| worker.is_none()) { (detail(params, queue, why_not)) }
         @if let Some(worker) = worker { (workers::detail(params, worker, why_not)) }
         @if let Some(limit) = limit { (limits::detail(params, limit, why_not)) }
@@ -69,7 +69,7 @@ fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Markup {
 }
 
 /// The figures of all queues, workers and limits that the page lists.
-fn totals(Answers { queues, workers, limits, .. }: &Answers) -> Markup {
+fn totals(Answers { queues, workers, limits, .. }: &Answers) -> Html {
     let problems = |count: usize| html! { span class=[(count > 0).then_some("bad")] { (count) } };
     let unserved = queues.queues.iter().filter(|queue| queue.waiting > 0 && queue.workers == 0).count();
     let open = limits.limits.iter().filter(|limit| text::breaker(limit) == v1::BreakerState::Open).count();
@@ -81,7 +81,7 @@ fn totals(Answers { queues, workers, limits, .. }: &Answers) -> Markup {
     ])
 }
 
-fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
+fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Html {
     let row = |queue: &QueueStatus| {
         vec![
             html! { a href=(params.elsewhere().with("queue", &queue.queue).link("queues")) { (queue.queue) } },
@@ -103,14 +103,14 @@ fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
 }
 
 /// How many places for tasks are in use.
-fn in_use(used: u64, capacity: u64) -> Markup {
+fn in_use(used: u64, capacity: u64) -> Html {
     if capacity == 0 {
-        return Markup::default();
+        return Html::default();
     }
     gauge(if used < capacity { Tone::Busy } else { Tone::Unsure }, used, capacity, &format!("{used} of {capacity}"))
 }
 
-fn state(queue: &QueueStatus) -> Markup {
+fn state(queue: &QueueStatus) -> Html {
     match &queue.paused {
         Some(_) => badge(Tone::Paused, "paused"),
         None if queue.waiting > 0 && queue.workers == 0 => badge(Tone::Bad, "no worker serves it"),
@@ -120,7 +120,7 @@ fn state(queue: &QueueStatus) -> Markup {
     }
 }
 
-fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup {
+fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Html {
     let by_priority = queue.waiting_by_priority.iter().zip(1..).filter(|(waiting, _)| **waiting > 0);
     let by_priority: Vec<_> = by_priority.map(|(waiting, priority)| format!("{waiting} of priority {priority}")).collect();
     let about = vec![
@@ -154,12 +154,12 @@ fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup
 }
 
 /// Who paused a queue or drained a worker, when and why.
-fn switched(switched: &Switched) -> Markup {
+fn switched(switched: &Switched) -> Html {
     parts::switched(switched.since.as_ref(), switched.by.as_ref(), &switched.reason)
 }
 
 /// Notes about what is missing in a list that several nodes answered.
-fn missing(nodes: &[u64], left_out: u32) -> Markup {
+fn missing(nodes: &[u64], left_out: u32) -> Html {
     html! {
         @for node in nodes { p class="unsure" { "Node " (node) " does not answer, so this page may be incomplete." } }
         (parts::left_out(left_out))

@@ -1,6 +1,6 @@
 //! Workers: their queues, and how many tasks they execute.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, WorkerInfo};
 use quorus_text as text;
 
@@ -14,7 +14,7 @@ use crate::{
 /// The largest number of workers that a page lists.
 const WORKERS: usize = 500;
 
-pub(super) fn list(params: &Params, answer: &v1::ListWorkersResponse) -> Markup {
+pub(super) fn list(params: &Params, answer: &v1::ListWorkersResponse) -> Html {
     let row = |worker: &WorkerInfo| {
         vec![
             html! { a href=(params.with("limit", "").with("worker", &worker.name).link("queues")) { (worker.name) } },
@@ -33,7 +33,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListWorkersResponse) -> Markup 
 }
 
 /// How many tasks the worker has, and its capacity. Empty if it is not connected.
-fn held(worker: &WorkerInfo) -> Markup {
+fn held(worker: &WorkerInfo) -> Html {
     html! { @if is_here(worker) { (in_use(worker.in_use.into(), worker.capacity.into())) } }
 }
 
@@ -42,7 +42,7 @@ fn is_here(worker: &WorkerInfo) -> bool {
     !worker.incarnation.is_empty()
 }
 
-fn state(worker: &WorkerInfo) -> Markup {
+fn state(worker: &WorkerInfo) -> Html {
     match (&worker.drained, is_here(worker)) {
         (Some(_), true) => badge(Tone::Paused, "drained"),
         (Some(_), false) => badge(Tone::Quiet, "drained, away"),
@@ -50,7 +50,7 @@ fn state(worker: &WorkerInfo) -> Markup {
     }
 }
 
-pub(super) fn detail(params: &Params, worker: &WorkerInfo, why_not: Option<&str>) -> Markup {
+pub(super) fn detail(params: &Params, worker: &WorkerInfo, why_not: Option<&str>) -> Html {
     let labels: Vec<_> = worker.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let about = vec![
         ("Drained", worker.drained.as_ref().map(switched).unwrap_or_default()),

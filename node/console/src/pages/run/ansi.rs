@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use anstyle_parse::{Params, Parser, Perform};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::parts::is_web_address;
 
@@ -129,7 +129,7 @@ impl Line {
         self.parts.iter().map(|(_, text)| text.as_str()).collect()
     }
 
-    pub(super) fn markup(&self) -> Markup {
+    pub(super) fn markup(&self) -> Html {
         let text = self.text();
         let links = links(&text);
         // Where the text before each link begins, and the text after the last one.
@@ -144,7 +144,7 @@ impl Line {
     }
 
     /// A range of the text, with its styles.
-    fn styled(&self, range: Range<usize>) -> Markup {
+    fn styled(&self, range: Range<usize>) -> Html {
         let pieces = self.parts.iter().scan(0, |end: &mut usize, (style, text)| {
             let start = std::mem::replace(end, *end + text.len());
             let inside = |at: usize| at.saturating_sub(start).min(text.len());

@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use futures::FutureExt as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_text as text;
@@ -108,7 +108,7 @@ fn read_values(schema: &serde_json::Value, given: &Params) -> Result<v1::Payload
 }
 
 /// The fields for the values.
-fn ask(fields: Vec<Field>, sent: Option<&(Params, Mistakes)>) -> Markup {
+fn ask(fields: Vec<Field>, sent: Option<&(Params, Mistakes)>) -> Html {
     let (given, mistakes) = sent.cloned().unwrap_or_default();
     html! {
         input type="hidden" name=(ASKED) value="1";
@@ -126,7 +126,7 @@ fn needed(plan: &[v1::PlannedStep], path: &str, beside: &[StepState]) -> Vec<Ste
     beside.iter().filter(is_needed).cloned().collect()
 }
 
-fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
+fn body(params: &Params, shown: &Shown, approver: &Approver) -> Html {
     let Shown { run, step, needed, .. } = shown;
     let approval = step.approval.clone().unwrap_or_default();
     let given = approval.decisions.iter().filter(|decision| decision.approved).count();
@@ -153,7 +153,7 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
 }
 
 /// The form for the decision, or the reason why the visitor can't decide.
-fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver: &Approver) -> Markup {
+fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver: &Approver) -> Html {
     let Shown { run, step, sent, .. } = shown;
     let schema = asked(approval);
     let names = schema.iter().filter_map(|schema| schema["required"].as_array()).flatten().filter_map(|name| name.as_str());
@@ -185,7 +185,7 @@ fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver
     offers.show(approver.why_not(approval, starter).as_deref())
 }
 
-fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::ApprovalState) -> Markup {
+fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::ApprovalState) -> Html {
     let labels: Vec<_> = run.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let decision = |decision: &v1::Decision| {
         let by = text::person(decision.principal.as_ref());
@@ -198,7 +198,7 @@ fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::Approv
         ("Started by", plain(&text::person(run.started_by.as_ref().filter(|by| !by.subject.is_empty())))),
         ("Labels", plain(&labels.join(", "))),
         ("Who may approve", plain(&approval.approvers.join(", "))),
-        ("Excluded", if approval.exclude_starter { plain("the person who started the run") } else { Markup::default() }),
+        ("Excluded", if approval.exclude_starter { plain("the person who started the run") } else { Html::default() }),
         ("So far", so_far(approval)),
         ("Decisions", html! { @if !approval.decisions.is_empty() { ul { @for one in &approval.decisions { (decision(one)) } } } }),
         ("Waits since", when(step.ready_at.as_ref())),
@@ -208,7 +208,7 @@ fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::Approv
 }
 
 /// The outputs of the steps that the approval needs, such as a plan of changes.
-fn before(needed: &[StepState]) -> Markup {
+fn before(needed: &[StepState]) -> Html {
     html! {
         @for (state, output) in needed.iter().filter_map(|state| Some((state, state.output.as_ref()?))) {
             (block(&format!("output-{}", state.step), &format!("Output of {}", state.step), &value(output)))

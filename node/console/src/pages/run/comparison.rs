@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::Repair;
 use quorus_proto::v1::{self, Baseline, ExplainRunResponse, Precedents, Remedy, RunStatus, UsualDuration};
 use quorus_text as text;
@@ -23,7 +23,7 @@ use crate::{
 const NAMED: usize = 2;
 
 /// The link to the comparison. It changes with the progress of the run, so that the script requests it again.
-pub(super) fn link(params: &Params, run: &v1::Run) -> Markup {
+pub(super) fn link(params: &Params, run: &v1::Run) -> Html {
     let address = params.to_run(&run.run_id, &run.run_uid).with("part", "comparison").link("run");
     html! { a id="compare" href=(address) data-progress={ (run.status) "." (run.steps_ended) } { "Compare with earlier runs" } }
 }
@@ -42,7 +42,7 @@ pub(super) async fn page(visitor: &Visitor, params: &Params) -> Result<Response,
     Ok(visitor.show(params, Page::new(run_id, body)))
 }
 
-fn lines(params: &Params, explained: &ExplainRunResponse) -> Vec<Markup> {
+fn lines(params: &Params, explained: &ExplainRunResponse) -> Vec<Html> {
     let run = explained.run.clone().unwrap_or_default();
     let mut lines = Vec::new();
     lines.extend(explained.baseline.as_ref().map(|baseline| durations(&run, baseline)));
@@ -53,7 +53,7 @@ fn lines(params: &Params, explained: &ExplainRunResponse) -> Vec<Markup> {
     lines
 }
 
-fn durations(run: &v1::Run, baseline: &Baseline) -> Markup {
+fn durations(run: &v1::Run, baseline: &Baseline) -> Html {
     // The time that a run waits for a person says nothing about its steps.
     let is_unusual = baseline.unusually_long && run.status() != RunStatus::NeedsAttention;
     html! {
@@ -77,7 +77,7 @@ fn usual(usual: Option<UsualDuration>) -> String {
     if from == to { from } else { format!("{from} to {to}") }
 }
 
-fn precedents(params: &Params, found: &Precedents) -> Vec<Markup> {
+fn precedents(params: &Params, found: &Precedents) -> Vec<Html> {
     let others = html! {
         @if found.other_runs > 0 {
             a href=(params.to_run(&found.newest_run_id, "").link("run")) title="open the newest one" {
@@ -89,7 +89,7 @@ fn precedents(params: &Params, found: &Precedents) -> Vec<Markup> {
     std::iter::once(others).chain(found.remedies.iter().take(NAMED).map(|found| remedy(params, found))).collect()
 }
 
-fn remedy(params: &Params, remedy: &Remedy) -> Markup {
+fn remedy(params: &Params, remedy: &Remedy) -> Html {
     let last = remedy.last.clone().unwrap_or_default();
     let migrate = if remedy.after_migration { "migrate and " } else { "" };
     html! {

@@ -1,6 +1,6 @@
 //! Values, such as the input and the output of a run, and the tab that shows these two.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::with_values_in_place;
 use quorus_proto::{
     REFERENCE_ENCODING,
@@ -16,7 +16,7 @@ use crate::visitor::Visitor;
 const VALUE_MAX: usize = 50_000;
 
 /// The input and the output of the run.
-pub(super) async fn view(visitor: &Visitor, run: &v1::Run) -> Markup {
+pub(super) async fn view(visitor: &Visitor, run: &v1::Run) -> Html {
     let (input, output) = tokio::join!(resolved(visitor, run.input.as_ref()), resolved(visitor, run.output.as_ref()));
     html! { h2 { "Input" } (value_or_none(input.as_ref())) h2 { "Output" } (value_or_none(output.as_ref())) }
 }
@@ -29,12 +29,12 @@ pub(super) async fn resolved(visitor: &Visitor, payload: Option<&Payload>) -> Op
 }
 
 /// A value, or a note that there is none.
-pub(super) fn value_or_none(payload: Option<&Payload>) -> Markup {
+pub(super) fn value_or_none(payload: Option<&Payload>) -> Html {
     payload.filter(|payload| !payload.data.is_empty()).map_or_else(|| html! { p class="quiet" { "None." } }, value)
 }
 
 /// A value, with line breaks if it is JSON.
-pub(super) fn value(payload: &Payload) -> Markup {
+pub(super) fn value(payload: &Payload) -> Html {
     if payload.encoding == REFERENCE_ENCODING {
         return html! { "too large for a page; " code { "quorus runs output" } " prints it" };
     }
@@ -47,7 +47,7 @@ pub(super) fn parsed(payload: &Payload) -> Option<Value> {
 }
 
 /// Shows JSON. Members that are texts of several lines, such as `stdout`, follow the others as lines.
-pub(super) fn json(mut value: Value) -> Markup {
+pub(super) fn json(mut value: Value) -> Html {
     let mut texts = Vec::new();
     if let Some(members) = value.as_object_mut() {
         members.retain(|name, member| {
@@ -68,7 +68,7 @@ pub(super) fn json(mut value: Value) -> Markup {
 }
 
 /// Lines as a terminal shows them, with links.
-pub(crate) fn terminal(lines: &str) -> Markup {
+pub(crate) fn terminal(lines: &str) -> Html {
     let mut style = Style::default();
     html! { @for line in lines.lines() { (Line::parse(line, &mut style).markup()) "\n" } }
 }

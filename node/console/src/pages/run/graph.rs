@@ -1,7 +1,7 @@
 //! Reads what the graph of a run shows: the contents of open loops and child runs.
 
 use futures::future::{BoxFuture, join_all};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, StepState};
 use tonic::Status;
 
@@ -20,7 +20,7 @@ pub(super) async fn view(
     subject: &Subject<'_>,
     run: &v1::Run,
     definition: Result<&Definition, &Status>,
-) -> Result<Markup, Refusal> {
+) -> Result<Html, Refusal> {
     let outline = Outline::new(definition.map(|definition| definition.steps.as_slice()).unwrap_or_default());
     if !params.get("items").is_empty() {
         return items::view(visitor, params, subject, run, &Progress::new(run, &outline, &[])).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::KindName;
 use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
 use quorus_text as text;
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     params::Params,
-    parts::{self, Tone, duration, is_web_address, run_tone, table, when},
+    parts::{self, Fragment as _, Tone, duration, is_web_address, run_tone, table, when},
 };
 
 /// The largest number of waiting steps that are listed.
@@ -38,7 +38,7 @@ pub(super) fn state(run: &v1::Run) -> (Tone, String) {
     (tone, if run.dry_run { format!("{words}, dry run") } else { words })
 }
 
-pub(super) fn title(params: &Params, run: &v1::Run, family: &Family, buttons: &Markup) -> Markup {
+pub(super) fn title(params: &Params, run: &v1::Run, family: &Family, buttons: &Html) -> Html {
     let (tone, words) = state(run);
     html! {
         div id="run-head" data-live {
@@ -52,7 +52,7 @@ pub(super) fn title(params: &Params, run: &v1::Run, family: &Family, buttons: &M
     }
 }
 
-fn facts(params: &Params, run: &v1::Run, family: &Family) -> Vec<Markup> {
+fn facts(params: &Params, run: &v1::Run, family: &Family) -> Vec<Html> {
     let workflow = params.elsewhere().with("name", &run.workflow).link("workflow");
     let runs = |filter: String| params.elsewhere().with("filter", &filter).link("runs");
     let by = run.started_by.as_ref().filter(|by| !by.subject.is_empty());
@@ -91,7 +91,7 @@ fn facts(params: &Params, run: &v1::Run, family: &Family) -> Vec<Markup> {
         },
         html! { @for (name, value) in &run.labels { span class="chip" { bdi { (name) "=" (value) } } } },
     ];
-    facts.into_iter().filter(|fact| !fact.0.is_empty()).collect()
+    facts.into_iter().filter(|fact| !fact.is_empty()).collect()
 }
 
 /// What the run has used, alone and with its descendants.
@@ -116,11 +116,11 @@ fn rounded(usage: &BTreeMap<String, f64>) -> String {
 }
 
 /// The sentence about the run, and beside it the comparison with earlier runs.
-pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> Markup {
+pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Html) -> Html {
     let (tone, _) = state(story.run);
     let has_problem = !story.run.dry_run && story.run.failure.is_some() && story.run.status() != RunStatus::Succeeded;
     let is_link = is_web_address(runbook);
-    let notes: Vec<_> = story.notes().into_iter().chain([story.without_compensation()]).filter(|note| !note.0.is_empty()).collect();
+    let notes: Vec<_> = story.notes().into_iter().chain([story.without_compensation()]).filter(|note| !note.is_empty()).collect();
     html! {
         div class="summary" {
             section id="story" class=(tone.class()) aria-label="What happened" data-live {
@@ -153,7 +153,7 @@ fn is_held_up(waiting: &v1::WaitingReason) -> bool {
 }
 
 /// What each step waits for.
-pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse, may_approve: bool) -> Markup {
+pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse, may_approve: bool) -> Html {
     let row = |waiting: &v1::WaitingReason| {
         let asks_people = waiting.kind == KindName::Approval && waiting.status() == StepStatus::Awaiting;
         let approval = of_run(params).with("step", &waiting.step).link("approval");
@@ -181,7 +181,7 @@ pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse, may_appro
 }
 
 /// A text of the API, whose commands are in backticks.
-pub(super) fn with_code(said: &str) -> Markup {
+pub(super) fn with_code(said: &str) -> Html {
     html! { bdi { (parts::with_code(&text::brief(&ansi::plain(said), 500))) } }
 }
 
@@ -218,8 +218,8 @@ mod tests {
     #[test]
     fn only_a_run_with_children_links_to_them() {
         let mut run = v1::Run { workflow: "release".into(), steps: vec![step("a", StepStatus::Running)], ..v1::Run::default() };
-        let head = |run: &v1::Run| title(&Params::default(), run, &Family::default(), &Markup::default());
-        assert!(head(&run).0.contains(r#"href="workflow?name=release""#) && !words(&head(&run)).contains("child"));
+        let head = |run: &v1::Run| title(&Params::default(), run, &Family::default(), &Html::default());
+        assert!(head(&run).source().contains(r#"href="workflow?name=release""#) && !words(&head(&run)).contains("child"));
         run.steps[0].child = Some(v1::ChildState::default());
         assert!(words(&head(&run)).contains("child runs"));
     }
@@ -228,7 +228,7 @@ mod tests {
     fn only_a_runbook_on_the_web_is_a_link() {
         let (params, run) = (Params::default(), failed_at("a", Vec::new()));
         let story = super::super::story::tests::story(&params, &run, None, &[]);
-        let shown = |runbook| summary(&story, runbook, &Markup::default()).into_string();
+        let shown = |runbook| summary(&story, runbook, &Html::default()).into_string();
         assert!(shown("https://example.org/a").contains(r#"href="https://example.org/a""#));
         assert!(!shown("javascript:alert(1)").contains("href=\"javascript"));
     }

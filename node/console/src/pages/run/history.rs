@@ -1,6 +1,6 @@
 //! The tab with the history of a run, in pages.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, HistoryEvent};
 use quorus_text as text;
 
@@ -13,7 +13,7 @@ const EVENTS: u64 = 100;
 const TEXT_MAX: usize = 500;
 
 /// Shows the events from the number `from` on. Without this parameter, the last ones.
-pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>, run: &v1::Run) -> Result<Markup, Refusal> {
+pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>, run: &v1::Run) -> Result<Html, Refusal> {
     let from = params.number("from").unwrap_or((run.sequence + 1).saturating_sub(EVENTS)).max(1);
     let answer = subject.history(visitor, &from.to_string(), EVENTS as u32).await?;
     Ok(list(params, from, run.sequence, &answer))
@@ -25,7 +25,7 @@ fn said(event: &HistoryEvent) -> String {
     if due.is_some() { said.replace(&text::time(due), &zone::time(due)) } else { said }
 }
 
-fn list(params: &Params, from: u64, last: u64, answer: &v1::GetRunHistoryResponse) -> Markup {
+fn list(params: &Params, from: u64, last: u64, answer: &v1::GetRunHistoryResponse) -> Html {
     let row = |event: &HistoryEvent| {
         vec![
             html! { (event.sequence) },

@@ -2,7 +2,7 @@
 //!
 //! The parameter `items` names the step. `state` and `name` filter its items, and `from` is the first position.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, failed_step};
 use quorus_proto::v1::{self, StepState};
 use quorus_text as text;
@@ -34,7 +34,7 @@ pub(super) async fn view(
     subject: &Subject<'_>,
     run: &v1::Run,
     progress: &Progress<'_>,
-) -> Result<Markup, Refusal> {
+) -> Result<Html, Refusal> {
     let size = if is_filtered(params) { ITEMS_OF_CALL } else { ITEMS };
     let mut found = v1::ListItemsResponse { items: Vec::new(), next_page_token: params.get("from").to_owned() };
     for _ in 0..CALLS_MAX {
@@ -63,7 +63,7 @@ fn add(found: &mut v1::ListItemsResponse, page: v1::ListItemsResponse, params: &
     found.next_page_token = matching.next().and_then(position).unwrap_or(page.next_page_token);
 }
 
-fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::ListItemsResponse) -> Markup {
+fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::ListItemsResponse) -> Html {
     let (step, selected) = (params.get("items"), params.get("step"));
     let state = progress.state(step);
     let counts = state.map(|state| items::counts(run, state, progress.rollback(state))).unwrap_or_default();
@@ -116,7 +116,7 @@ fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::Lis
 }
 
 /// The first failed items with their failures, on whichever page they are.
-fn failures(params: &Params, run: &v1::Run, state: Option<&StepState>) -> Markup {
+fn failures(params: &Params, run: &v1::Run, state: Option<&StepState>) -> Html {
     let is_failed =
         |item: &&StepState| item.kind == KindName::Item && item.parent == params.get("items") && items::class_of(item) == "failed";
     let failed: Vec<&StepState> = run.steps.iter().filter(is_failed).take(FAILURES).collect();

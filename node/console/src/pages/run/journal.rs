@@ -1,6 +1,6 @@
 //! The section of a step's panel with the calls of a durable function, newest first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, JournalKind, StepState, StepStatus};
 use quorus_text as text;
 use tonic::Status;
@@ -8,7 +8,7 @@ use tonic::Status;
 use super::{Subject, ansi, selection::Selected};
 use crate::{
     params::Params,
-    parts::{Tone, badge, duration, when},
+    parts::{Fragment as _, Tone, badge, duration, when},
     visitor::Visitor,
 };
 
@@ -29,7 +29,7 @@ pub(super) async fn read(
     Ok(visitor.api.runs().get_run_history(request).await?.into_inner())
 }
 
-pub(super) fn show(params: &Params, selected: &Selected, page: &v1::GetRunHistoryResponse) -> Markup {
+pub(super) fn show(params: &Params, selected: &Selected, page: &v1::GetRunHistoryResponse) -> Html {
     let to = |before: &str| params.with("step", &selected.step.step).with("show", "journal").with("before", before).link("run");
     let is_call = |event: &&v1::HistoryEvent| event.journal.as_ref().is_some_and(|entry| !entry.name.is_empty());
     let newest = page.events.iter().find(is_call).filter(|_| params.get("before").is_empty());
@@ -46,7 +46,7 @@ pub(super) fn show(params: &Params, selected: &Selected, page: &v1::GetRunHistor
 }
 
 /// A failure that ends an attempt at once is in no entry, so the journal would seem to end well.
-fn unrecorded(step: &StepState, newest: &v1::HistoryEvent) -> Option<Markup> {
+fn unrecorded(step: &StepState, newest: &v1::HistoryEvent) -> Option<Html> {
     let failure = step.failure.as_ref().filter(|_| matches!(step.status(), StepStatus::Failed | StepStatus::BackingOff))?;
     let is_recorded = newest.failure.as_ref().is_some_and(|recorded| recorded.message == failure.message);
     // Nodes fail a function wherever it is, and code that does not fit its journal fails before the end of that.
@@ -59,8 +59,8 @@ fn unrecorded(step: &StepState, newest: &v1::HistoryEvent) -> Option<Markup> {
 }
 
 /// Links to the child runs whose ends a function has not got yet.
-pub(super) fn children(params: &Params, step: &StepState) -> Markup {
-    let Some(journal) = step.journal.as_ref().filter(|journal| !journal.children.is_empty()) else { return Markup::default() };
+pub(super) fn children(params: &Params, step: &StepState) -> Html {
+    let Some(journal) = step.journal.as_ref().filter(|journal| !journal.children.is_empty()) else { return Html::default() };
     let more = (journal.children_count as usize).saturating_sub(CHILDREN_MAX);
     html! {
         "Child runs: "
@@ -92,9 +92,9 @@ fn what(event: &v1::HistoryEvent, entry: &v1::JournalEntry) -> String {
     }
 }
 
-fn call(params: &Params, event: &v1::HistoryEvent, entry: &v1::JournalEntry) -> Markup {
+fn call(params: &Params, event: &v1::HistoryEvent, entry: &v1::JournalEntry) -> Html {
     let lasts = matches!(entry.kind(), JournalKind::Step | JournalKind::Wait);
-    let took = Some(duration(entry.started_at.as_ref(), entry.ended_at.as_ref())).filter(|took| lasts && !took.0.is_empty());
+    let took = Some(duration(entry.started_at.as_ref(), entry.ended_at.as_ref())).filter(|took| lasts && !took.is_empty());
     html! {
         div class="actions" { strong { bdi { (name(entry)) } } @if event.failure.is_some() { (badge(Tone::Bad, "failed")) } }
         ul class="about" {

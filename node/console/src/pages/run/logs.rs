@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use axum::{
     http::header,
-    response::{Html, IntoResponse, Response},
+    response::{self, IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use quorus_proto::v1::{self, GetRunLogsResponse, StepLogLine};
 use quorus_text as text;
@@ -47,7 +47,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     }
     let log = Log::read(&visitor, &params.with(OF, "").with("lines", ""), &uid, params.get(OF)).await?;
     if !params.get("lines").is_empty() {
-        return Ok(Html(log.lines().into_string()).into_response());
+        return Ok(response::Html(log.lines().into_string()).into_response());
     }
     let name = format!("{}-{}", params.get("id"), log.step);
     let name = name.replace(|character: char| !character.is_ascii_alphanumeric() && !"._-".contains(character), "-");
@@ -96,7 +96,7 @@ impl Log {
     }
 
     /// The search and the download.
-    pub(super) fn tools(&self, params: &Params) -> Markup {
+    pub(super) fn tools(&self, params: &Params) -> Html {
         let field = self.search_field();
         let file = params.to_run(params.get("id"), self.params.get("uid")).with(OF, &self.step).link("log");
         html! {
@@ -112,7 +112,7 @@ impl Log {
     }
 
     /// The lines in a box that is scrolled to its end. With `is_growing`, the script asks for new lines.
-    pub(super) fn show(&self, is_growing: bool) -> Markup {
+    pub(super) fn show(&self, is_growing: bool) -> Html {
         let source = is_growing.then(|| self.params.with(OF, &self.step).with("lines", "yes").link("log"));
         let label = if self.step.is_empty() { "Log of the run".to_owned() } else { format!("Log of {}", self.step) };
         html! {
@@ -123,7 +123,7 @@ impl Log {
         }
     }
 
-    fn lines(&self) -> Markup {
+    fn lines(&self) -> Html {
         let wanted = self.params.get(self.search_field()).to_lowercase();
         let is_wanted = |line: &&StepLogLine| wanted.is_empty() || ansi::plain(&line.text).to_lowercase().contains(&wanted);
         let lines: Vec<_> = self.answer.lines.iter().filter(is_wanted).collect();
@@ -145,7 +145,7 @@ impl Log {
     }
 
     /// Lines that follow each other. `attempt` is that of the line before them.
-    fn part(&self, lines: &[&StepLogLine], mut attempt: u32) -> Markup {
+    fn part(&self, lines: &[&StepLogLine], mut attempt: u32) -> Html {
         let mut styles: BTreeMap<(&str, u32, &str), Style> = BTreeMap::new();
         html! {
             @for line in lines {
@@ -206,6 +206,7 @@ fn fitting<'l>(lines: impl Iterator<Item = &'l &'l StepLogLine>, lines_max: usiz
 #[cfg(test)]
 mod tests {
     use super::{super::testing::words, *};
+    use crate::parts::Fragment as _;
 
     fn line(attempt: u32, text: &str) -> StepLogLine {
         let (step, stream) = ("build".into(), "stdout".into());
@@ -224,7 +225,7 @@ mod tests {
     fn lines_have_their_times_and_attempts_and_missing_nodes_are_named() {
         let mut log = log("", vec![line(1, "first <b>"), line(2, "second")]);
         log.answer.missing_nodes = vec![3];
-        assert!(words(&log.lines()).starts_with("20:00:01first &lt;b&gt;Attempt 220:00:01secondNode 3"), "{}", log.lines().0);
+        assert!(words(&log.lines()).starts_with("20:00:01first &lt;b&gt;Attempt 220:00:01secondNode 3"), "{}", log.lines().source());
     }
 
     #[test]
@@ -247,6 +248,6 @@ mod tests {
     fn the_last_lines_of_a_failure_replace_a_lost_log() {
         let kept = [v1::LastLines { step: "build".into(), attempt: 1, stderr: vec!["no space".into()], ..Default::default() }];
         assert!(words(&log("", Vec::new()).or_last_lines(&kept).lines()).ends_with("These are its last lines.no space"));
-        assert!(!log("", vec![line(1, "whole")]).or_last_lines(&kept).lines().0.contains("no space"));
+        assert!(!log("", vec![line(1, "whole")]).or_last_lines(&kept).lines().source().contains("no space"));
     }
 }

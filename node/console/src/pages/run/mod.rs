@@ -39,7 +39,7 @@ mod version;
 
 use axum::response::Response;
 use futures::FutureExt as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
 use tonic::Status;
 
@@ -166,13 +166,13 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 }
 
 /// The tabs, and the view that the parameter `tab` names.
-async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, selected: &str) -> Result<Markup, Refusal> {
+async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, selected: &str) -> Result<Html, Refusal> {
     let Context { params, run, definition, hidden, .. } = *context;
     let tab = if params.get("tab") == "waterfall" { "timeline" } else { params.get("tab") };
     let tab = if TABS.iter().any(|(known, _)| *known == tab) { tab } else { "" };
     let marked = params.with("step", selected);
-    let live = |content: Markup| html! { div id="listing" class={ "scroll " (tab) } tabindex="0" data-live { (content) } };
-    let mut tools = Markup::default();
+    let live = |content: Html| html! { div id="listing" class={ "scroll " (tab) } tabindex="0" data-live { (content) } };
+    let mut tools = Html::default();
     let content = match (tab, hidden) {
         ("timeline", _) => timeline::view(visitor, &marked, subject, run, definition).await?,
         ("steps", _) if params.get("items").is_empty() => live(steps::view(params, run, context.plan(), selected)),

@@ -1,6 +1,6 @@
 //! The tab that compares a run with another one: the one in the parameter `with`, or else the last good one.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::{REFERENCE_ENCODING, v1};
 use quorus_text as text;
 use quorus_views::{
@@ -27,11 +27,11 @@ const STEPS_MAX: usize = 200;
 const OUTPUTS_MAX: usize = 20;
 
 /// The link that a failed run offers.
-pub(super) fn link(params: &Params) -> Markup {
+pub(super) fn link(params: &Params) -> Html {
     html! { a class="button small" data-swap href=(of_run(params).with("tab", "compare").link("run")) { "Compare with the last good run" } }
 }
 
-pub(super) async fn view(visitor: &Visitor, context: &Context<'_>) -> Markup {
+pub(super) async fn view(visitor: &Visitor, context: &Context<'_>) -> Html {
     let Context { params, run, .. } = *context;
     let asked = params.get("with").trim();
     let content = match other(visitor, run, asked).await {
@@ -94,7 +94,7 @@ async fn with_values(visitor: &Visitor, mut run: v1::Run) -> v1::Run {
     run
 }
 
-fn show(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Markup {
+fn show(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Html {
     let findings = comparison.findings();
     let outputs: Vec<_> = comparison.steps.iter().filter(|step| step.output.differ()).collect();
     html! {
@@ -120,9 +120,9 @@ fn show(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Markup
     }
 }
 
-fn facts(params: &Params, runs: [&v1::Run; 2]) -> Vec<Vec<Markup>> {
+fn facts(params: &Params, runs: [&v1::Run; 2]) -> Vec<Vec<Html>> {
     let [run, other] = runs;
-    let row = |name: &str, cell: &dyn Fn(&v1::Run) -> Markup| vec![plain(name), cell(run), cell(other)];
+    let row = |name: &str, cell: &dyn Fn(&v1::Run) -> Html| vec![plain(name), cell(run), cell(other)];
     let versions = params.elsewhere().with("name", &run.workflow).with("tab", "versions");
     let versions = versions.with("from", &other.workflow_version.to_string()).with("version", &run.workflow_version.to_string());
     let has_other_version = run.workflow == other.workflow && run.workflow_version != other.workflow_version;
@@ -148,13 +148,13 @@ fn listed<'r>(run: &'r v1::Run, step: &Step) -> Option<&'r v1::StepState> {
 }
 
 /// A link that selects the step. If only the other run has it, the link leads to that run.
-fn step_link(params: &Params, [run, other]: [&v1::Run; 2], step: &Step) -> Markup {
+fn step_link(params: &Params, [run, other]: [&v1::Run; 2], step: &Step) -> Html {
     let is_here = listed(run, step).is_some();
     let address = to_step(&if is_here { params.clone() } else { params.to_run(&other.run_id, &other.run_uid) }, &step.step);
     html! { a data-swap[is_here] href=(address) { bdi { (step.name()) } } }
 }
 
-fn steps(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Markup {
+fn steps(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Html {
     let is_cut = comparison.steps.len() > STEPS_MAX;
     let shown = comparison.steps.iter().filter(|step| !is_cut || step.differs_in.is_some() || step.slower).take(STEPS_MAX);
     let side = |run: &v1::Run, step: &Step, side: &Side| {
@@ -181,11 +181,11 @@ fn steps(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Marku
     }
 }
 
-fn left_out(what: &str) -> Markup {
+fn left_out(what: &str) -> Html {
     html! { p class="quiet" { (what) ". " code { "quorus runs compare" } " prints all." } }
 }
 
-fn values(caption: &str, values: &Values) -> Markup {
+fn values(caption: &str, values: &Values) -> Html {
     let value =
         |text: &Option<String>| html! { @if let Some(text) = text { samp { bdi { (text) } } } @else { span class="quiet" { "none" } } };
     let place = |path: &str| html! { @if path.is_empty() { "whole value" } @else { samp { bdi { (path) } } } };

@@ -1,6 +1,6 @@
 //! The panel of the selected step: its state, what was executed, and one of the sections of `sections.rs`.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, StepId};
 use quorus_proto::v1::{self, ExplainRunResponse, StepState, StepStatus};
 use quorus_text::{self as text, tree};
@@ -23,7 +23,7 @@ use crate::{
     graph::{has_begun, is_loop},
     offer::capital,
     params::Params,
-    parts::{duration, missing, run_badge, when},
+    parts::{Fragment as _, duration, missing, run_badge, when},
     visitor::Visitor,
 };
 
@@ -40,7 +40,7 @@ pub(super) struct Panel {
     /// `None` unless the section is the journal.
     journal: Option<Result<v1::GetRunHistoryResponse, Status>>,
     /// `None` unless the section is the files.
-    files: Option<Markup>,
+    files: Option<Html>,
 }
 
 /// What a panel needs of its page.
@@ -99,7 +99,7 @@ impl Panel {
         Ok(Some(Self { selected, rollbacks, section, journal, files, log: log.filter(|_| section == Section::Log) }))
     }
 
-    pub(super) fn show(&self, context: &Context<'_>, buttons: &Markup) -> Markup {
+    pub(super) fn show(&self, context: &Context<'_>, buttons: &Html) -> Html {
         let Context { params, hidden, .. } = *context;
         let Self { selected, rollbacks, section, log, journal, files } = self;
         let tabs = html! {
@@ -126,16 +126,16 @@ impl Panel {
 }
 
 /// The panel for a step that can't be shown.
-pub(super) fn without_step(why: &Markup) -> Markup {
-    layout(why, &Markup::default(), &Markup::default(), &Markup::default())
+pub(super) fn without_step(why: &Html) -> Html {
+    layout(why, &Html::default(), &Html::default(), &Html::default())
 }
 
-pub(super) fn not_permitted(why: &str) -> Markup {
+pub(super) fn not_permitted(why: &str) -> Html {
     html! { p class="empty" { "You may not see the inputs, outputs and logs of this run: " (why) } }
 }
 
 /// All panels have the same live parts. Otherwise the script would replace the graph, too.
-fn layout(head: &Markup, tabs: &Markup, tools: &Markup, body: &Markup) -> Markup {
+fn layout(head: &Html, tabs: &Html, tools: &Html, body: &Html) -> Html {
     html! {
         section id="panel" class="pane" aria-label="Selected step" {
             div id="step" data-live { (head) }
@@ -153,7 +153,7 @@ pub(super) fn is_executed(step: &StepState) -> bool {
     step.attempt > 0 && step.scope.is_none() && (step.child.is_none() || step.journal.is_some()) && step.kind != KindName::Item
 }
 
-fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, buttons: &Markup) -> Markup {
+fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, buttons: &Html) -> Html {
     let Context { params, run, .. } = *context;
     let step = &selected.step;
     let input = selected.trace.input(&selected.worker_step().step).filter(|_| is_executed(selected.worker_step()));
@@ -168,7 +168,7 @@ fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, butto
         ul class="about" {
             @if !step.kind.is_empty() { li { (steps::kind(params, run, context.plan(), step)) } }
             @if let Some(link) = outer(params, step) { li { (link) } }
-            @if !took.0.is_empty() { li { (took) } }
+            @if !took.is_empty() { li { (took) } }
             @if text::tries(step) > 1 { li { "attempt " (step.attempt) } }
             @if let Some(journal) = step.journal.as_ref().filter(|journal| journal.round > 0) { li { "round " (journal.round + 1) } }
             @if step.journal.as_ref().is_some_and(|journal| journal.tidying_up) && step.ended_at.is_none() { li { "tidies up" } }
@@ -198,14 +198,14 @@ fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, butto
 }
 
 /// A link to the step that this one undoes, or to the container that it is in.
-fn outer(params: &Params, step: &StepState) -> Option<Markup> {
+fn outer(params: &Params, step: &StepState) -> Option<Html> {
     let link = |words: &str, id: &str| html! { (words) a data-swap href=(to_step(params, id)) { (id) } };
     let undoes = StepId::from(step.step.as_str()).undoes().map(|id| link("undoes ", id.as_str()));
     undoes.or_else(|| (!step.parent.is_empty()).then(|| link("in ", &step.parent)))
 }
 
 /// What a step waits for, and links to what belongs to it.
-fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollbacks: &Rollbacks) -> Vec<Markup> {
+fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollbacks: &Rollbacks) -> Vec<Html> {
     let Context { params, run, explained, may_approve, .. } = *context;
     let is_suspended = step.journal.as_ref().is_some_and(|journal| !journal.wait.is_empty());
     let waits =
@@ -239,7 +239,7 @@ fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollb
             @if let Some(undo) = undo { "Its " a data-swap href=(to_step(params, &undo.step)) { "compensation" } ": " (steps::state(undo, rollbacks)) }
         },
     ];
-    notes.into_iter().filter(|note| !note.0.is_empty()).collect()
+    notes.into_iter().filter(|note| !note.is_empty()).collect()
 }
 
 /// The command or the request in the input of a step.
@@ -263,7 +263,7 @@ mod tests {
         *,
     };
 
-    fn shown(selected: Selected, section: Section, hidden: Option<&str>) -> Markup {
+    fn shown(selected: Selected, section: Section, hidden: Option<&str>) -> Html {
         let context = Context {
             params: &Params::default(),
             run: &v1::Run::default(),
@@ -280,7 +280,7 @@ mod tests {
             journal: None,
             files: None,
         }
-        .show(&context, &Markup::default())
+        .show(&context, &Html::default())
     }
 
     #[test]

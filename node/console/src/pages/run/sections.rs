@@ -1,6 +1,6 @@
 //! The sections of a step's panel: input, output, attempts, files and details. `logs.rs` has the log, and `crate::files` lists the files.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, Payload, StepState, StepStatus};
 use quorus_text as text;
 
@@ -15,7 +15,7 @@ use super::{
 use crate::{
     files::File,
     offer::capital,
-    parts::{Tone, badge, duration, pairs, plain, step_tone, when},
+    parts::{Fragment as _, Tone, badge, duration, pairs, plain, step_tone, when},
 };
 
 /// A value of the parameter `show`.
@@ -68,7 +68,7 @@ impl Section {
         !matches!(self, Self::Attempts | Self::Details)
     }
 
-    pub(super) fn title(self, selected: &Selected) -> Markup {
+    pub(super) fn title(self, selected: &Selected) -> Html {
         let count = match self {
             Self::Journal => calls(selected.worker_step()),
             Self::Attempts => selected.worker_step().attempt as usize,
@@ -78,7 +78,7 @@ impl Section {
         html! { (capital(self.name())) @if count > 1 { " " span class="count" { (count) } } }
     }
 
-    pub(super) fn show(self, selected: &Selected) -> Markup {
+    pub(super) fn show(self, selected: &Selected) -> Html {
         let Selected { step, trace, .. } = selected;
         let executed = selected.worker_step();
         html! {
@@ -109,7 +109,7 @@ pub(super) fn result(step: &StepState) -> Option<&Payload> {
     step.output.as_ref().or(step.failure.as_ref().and_then(|failure| failure.details.as_ref())).filter(|payload| !payload.data.is_empty())
 }
 
-fn output(step: &StepState) -> Markup {
+fn output(step: &StepState) -> Html {
     html! {
         @if is_described(step) { h3 { "Would have done" } } @else if step.output.is_none() && result(step).is_some() { h3 { "Details of the failure" } }
         (value_or_none(result(step)))
@@ -117,7 +117,7 @@ fn output(step: &StepState) -> Markup {
     }
 }
 
-fn attempt(Attempt { leased, ended }: &Attempt<'_>) -> Markup {
+fn attempt(Attempt { leased, ended }: &Attempt<'_>) -> Html {
     let state = ended.map_or_else(
         || badge(Tone::Busy, "running"),
         |end| {
@@ -151,7 +151,7 @@ pub(super) fn files(selected: &Selected) -> Vec<File> {
     files
 }
 
-fn details(step: &StepState) -> Markup {
+fn details(step: &StepState) -> Html {
     let decision = |decision: &v1::Decision| {
         let by = text::person(decision.principal.as_ref());
         let what = if decision.approved { "approved by " } else { "rejected by " };
@@ -182,7 +182,7 @@ fn details(step: &StepState) -> Markup {
         ("In doubt", html! { @if step.in_doubt { "an attempt may have changed something outside" } }),
         ("Used", plain(&text::usage(&step.usage))),
     ];
-    if rows.iter().all(|(_, value)| value.0.is_empty()) {
+    if rows.iter().all(|(_, value)| value.is_empty()) {
         return html! { p class="quiet" { "The step has not begun." } };
     }
     pairs("Details of the step", rows)

@@ -1,6 +1,6 @@
 //! The tab with the steps of a run: a table in the order of the plan.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, SkipCause};
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_text::{self as text, tree};
@@ -21,7 +21,7 @@ const DETAIL_MAX: usize = 120;
 const DEPTH_MAX: usize = 6;
 
 /// Shows the steps from the position in the parameter `from` on, and marks the one with the id `selected`.
-pub(super) fn view(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], selected: &str) -> Markup {
+pub(super) fn view(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], selected: &str) -> Html {
     let rollbacks = &Rollbacks::new(run, plan, &[]);
     let steps = tree::ordered(&run.steps);
     let from = params.number("from").map_or(0, |from| from as usize).min(steps.len());
@@ -54,7 +54,7 @@ pub(super) fn view(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], sel
 }
 
 /// The kind of a step. The use of a template is a link to that.
-pub(super) fn kind(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], step: &StepState) -> Markup {
+pub(super) fn kind(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], step: &StepState) -> Html {
     let id = quorus_engine::StepId::from(step.step.as_str());
     let is_group = step.kind == quorus_engine::KindName::Group && !text::is_copied(run, step);
     match is_group.then(|| plan.iter().find(|planned| planned.step == id.planned())).flatten() {
@@ -65,12 +65,12 @@ pub(super) fn kind(params: &Params, run: &v1::Run, plan: &[v1::PlannedStep], ste
     }
 }
 
-pub(super) fn state(step: &StepState, rollbacks: &Rollbacks) -> Markup {
+pub(super) fn state(step: &StepState, rollbacks: &Rollbacks) -> Html {
     let Look { tone, words } = rollbacks.look(step);
     badge(tone, &words)
 }
 
-pub(super) fn counts(run: &v1::Run, container: &StepState) -> Markup {
+pub(super) fn counts(run: &v1::Run, container: &StepState) -> Html {
     let (scope, items) = (container.scope.clone().unwrap_or_default(), Items::of(run, container));
     html! {
         (scope.succeeded) " of " (scope.total) " done"
@@ -80,8 +80,8 @@ pub(super) fn counts(run: &v1::Run, container: &StepState) -> Markup {
 }
 
 /// What people have done about a failed item, with a link to its redrive. Empty for other steps.
-pub(super) fn repair(params: &Params, step: &StepState) -> Markup {
-    let Some(repair) = step.repair.as_deref().filter(|_| step.status() == StepStatus::Failed) else { return Markup::default() };
+pub(super) fn repair(params: &Params, step: &StepState) -> Html {
+    let Some(repair) = step.repair.as_deref().filter(|_| step.status() == StepStatus::Failed) else { return Html::default() };
     let redrive = |words: &str| html! { a href=(params.to_run(&repair.redrive_run_id, "").link("run")) { (words) } };
     html! {
         @match Settled::of(step) {
@@ -99,7 +99,7 @@ pub(super) fn to_items(params: &Params, step: &str) -> String {
 }
 
 /// The most useful detail of a step in its current status.
-fn detail(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
+fn detail(params: &Params, run: &v1::Run, step: &StepState) -> Html {
     let failure = || {
         html! { @if let Some(failure) = &step.failure { (failure.r#type) " " bdi { (text::brief(&message(step, failure), DETAIL_MAX)) } } }
     };
@@ -162,6 +162,7 @@ mod tests {
         super::testing::{partly_undone, step, words},
         *,
     };
+    use crate::parts::Fragment as _;
 
     #[test]
     fn ten_thousand_items_fit_into_a_small_page() {
@@ -185,7 +186,7 @@ mod tests {
     fn a_loop_that_was_partly_undone_is_not_green() {
         let (run, plan) = partly_undone();
         let shown = view(&Params::default(), &run, &plan, "");
-        assert!(words(&shown).contains("hostsfor_eachnot fully undone") && !shown.0.contains("good"), "{}", shown.0);
+        assert!(words(&shown).contains("hostsfor_eachnot fully undone") && !shown.source().contains("good"), "{}", shown.source());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Says in one sentence what has happened to a run, and adds what else the cluster knows about it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, RoleName, failed_step, message_of_child};
 use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
 use quorus_text as text;
@@ -58,7 +58,7 @@ pub(super) struct Story<'s> {
 
 impl Story<'_> {
     /// The cause first, then what was undone, then the failures that were tolerated.
-    pub(super) fn sentence(&self) -> Markup {
+    pub(super) fn sentence(&self) -> Html {
         let rollback = self.clauses(&undone::of_reversible(self.run, &self.effects, &self.rollbacks));
         html! { (self.opening()) @for clause in rollback.into_iter().chain(self.tolerated()) { "; " (clause) } "." }
     }
@@ -82,11 +82,11 @@ impl Story<'_> {
     }
 
     /// Which steps can't be undone.
-    pub(super) fn without_compensation(&self) -> Markup {
+    pub(super) fn without_compensation(&self) -> Html {
         html! { @for clause in self.clauses(&undone::of_lasting(self.run, &self.effects, cause(self.run))) { (clause) ". " } }
     }
 
-    fn opening(&self) -> Markup {
+    fn opening(&self) -> Html {
         let run = self.run;
         if let Some(stop) = &run.stopped_by {
             let what = match run.status() {
@@ -110,7 +110,7 @@ impl Story<'_> {
         }
     }
 
-    fn failure(&self) -> Markup {
+    fn failure(&self) -> Html {
         let Some(step) = cause(self.run) else { return html! { "Failed" } };
         html! {
             "Failed at " (self.link(step))
@@ -119,7 +119,7 @@ impl Story<'_> {
         }
     }
 
-    fn progress(&self) -> Markup {
+    fn progress(&self) -> Html {
         let active: Vec<_> = active(self.run).collect();
         type Suits = fn(&StepState) -> bool;
         let phrases: [(&str, Suits); 6] = [
@@ -144,7 +144,7 @@ impl Story<'_> {
         html! { "Is running" }
     }
 
-    fn with_counts(&self, step: &StepState) -> Markup {
+    fn with_counts(&self, step: &StepState) -> Html {
         html! {
             (self.link(step))
             @if let Some(scope) = step.scope.as_ref().filter(|_| step.kind == KindName::ForEach) {
@@ -153,7 +153,7 @@ impl Story<'_> {
         }
     }
 
-    fn clauses(&self, clauses: &[Clause<'_>]) -> Vec<Markup> {
+    fn clauses(&self, clauses: &[Clause<'_>]) -> Vec<Html> {
         let clause = |(steps, one, several): &Clause<'_>| {
             let links: Vec<_> = steps.iter().map(|step| self.link(step)).collect();
             (!links.is_empty()).then(|| html! { (listed(&links)) " " (if links.len() == 1 { one } else { several }) })
@@ -161,7 +161,7 @@ impl Story<'_> {
         clauses.iter().filter_map(clause).collect()
     }
 
-    fn tolerated(&self) -> Option<Markup> {
+    fn tolerated(&self) -> Option<Html> {
         let of_loop = |step: &StepState| {
             let scope = step.scope.clone().unwrap_or_default();
             html! { (scope.failed) " of " (text::plural(scope.total as usize, "item")) " of " (self.link(step)) }
@@ -177,7 +177,7 @@ impl Story<'_> {
     }
 
     /// The reasons that the sentence does not give, without the commands that they suggest.
-    pub(super) fn notes(&self) -> Vec<Markup> {
+    pub(super) fn notes(&self) -> Vec<Html> {
         let is_told = |reason: &&v1::RunReason| match reason.kind() {
             RunReasonKind::Failed | RunReasonKind::Stopped | RunReasonKind::NeedsAttention => true,
             RunReasonKind::StepFailed => cause(self.run).is_some_and(|cause| cause.step == reason.step),
@@ -211,17 +211,17 @@ impl Story<'_> {
         self.reasons.iter().filter(|reason| !is_told(reason)).map(note).chain(repair).collect()
     }
 
-    fn link(&self, step: &StepState) -> Markup {
+    fn link(&self, step: &StepState) -> Html {
         self.link_to(&step.step, &text::named(&step.step, &step.item_name))
     }
 
-    fn link_to(&self, id: &str, name: &str) -> Markup {
+    fn link_to(&self, id: &str, name: &str) -> Html {
         html! { a class="step-name" data-swap href=(to_step(self.params, id)) { bdi { (name) } } }
     }
 }
 
 /// `a`, `a and b`, or `a, b, c and 4 more`.
-fn listed(names: &[Markup]) -> Markup {
+fn listed(names: &[Html]) -> Html {
     // A further name is no longer than "1 more".
     let named = if names.len() == NAMED + 1 { NAMED + 1 } else { NAMED };
     let more = names.len().saturating_sub(named);
@@ -235,7 +235,7 @@ fn listed(names: &[Markup]) -> Markup {
     }
 }
 
-fn by(decision: &v1::Decision) -> Markup {
+fn by(decision: &v1::Decision) -> Html {
     html! {
         @if let Some(principal) = decision.principal.as_ref().filter(|by| !by.subject.is_empty()) { " by " bdi { (principal.subject) } }
     }
@@ -253,6 +253,7 @@ pub(super) mod tests {
         },
         *,
     };
+    use crate::parts::Fragment as _;
 
     pub(in super::super) fn story<'s>(
         params: &'s Params,
@@ -326,7 +327,7 @@ pub(super) mod tests {
     #[test]
     fn many_steps_are_counted() {
         let names = ["a", "b", "c", "d", "e"].map(crate::parts::plain);
-        assert_eq!([&names[..4], &names[..]].map(|names| listed(names).0), ["a, b, c and d", "a, b, c and 2 more"]);
+        assert_eq!([&names[..4], &names[..]].map(|names| listed(names).source()), ["a, b, c and d", "a, b, c and 2 more"]);
     }
 
     #[test]
@@ -350,7 +351,7 @@ pub(super) mod tests {
     #[test]
     fn a_calendar_is_overridden_on_the_page_of_schedules() {
         let reasons = [Reason::new(RunReasonKind::HeldByCalendar, "it is a change").parts];
-        assert!(story(&Params::default(), &v1::Run::default(), None, &reasons).notes()[0].0.contains(r#"href="schedules""#));
+        assert!(story(&Params::default(), &v1::Run::default(), None, &reasons).notes()[0].source().contains(r#"href="schedules""#));
     }
 
     #[test]

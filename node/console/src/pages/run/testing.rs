@@ -1,10 +1,11 @@
 //! Runs and steps for the tests of this page.
 
-use maud::Markup;
+use maud::Html;
 use prost_types::Timestamp;
 use quorus_proto::v1::{self, RunStatus, StepState, StepStatus};
 
 use super::definition::Definition;
+use crate::parts::Fragment as _;
 
 pub(crate) const RELEASE: &str = "api_version: quorus/v1
 kind: Workflow
@@ -86,6 +87,6 @@ pub(super) fn json(value: &serde_json::Value) -> v1::Payload {
 }
 
 /// The text of some HTML, without its tags.
-pub(super) fn words(markup: &Markup) -> String {
-    markup.0.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect()
+pub(super) fn words(markup: &Html) -> String {
+    markup.source().split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect()
 }

@@ -1,6 +1,6 @@
 //! Draws the chart of runs by start time and state. Each bar is a link to its runs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     counts::{Bar, Counts, WIDTHS},
@@ -34,7 +34,7 @@ pub(crate) fn runs(counts: &Counts, state: Option<State>) -> String {
 }
 
 /// The number of runs in each state, as links that choose the state. They are the legend of the chart.
-pub(crate) fn states(params: &Params, counts: &Counts) -> Markup {
+pub(crate) fn states(params: &Params, counts: &Counts) -> Html {
     let chosen = State::named(params.get("state"));
     let link = |state: &str| params.with("state", state).with("page", "").link("runs");
     html! {
@@ -52,8 +52,8 @@ pub(crate) fn states(params: &Params, counts: &Counts) -> Markup {
 }
 
 /// The chart of the runs in the state of the parameter `state`, or in all states.
-pub(crate) fn chart(params: &Params, counts: &Counts) -> Markup {
-    let (Some(first), Some(last)) = (counts.bars.first(), counts.bars.last()) else { return Markup::default() };
+pub(crate) fn chart(params: &Params, counts: &Counts) -> Html {
+    let (Some(first), Some(last)) = (counts.bars.first(), counts.bars.last()) else { return Html::default() };
     let chosen = State::named(params.get("state"));
     let most = counts.bars.iter().map(|bar| bar.runs(chosen)).max().unwrap_or_default();
     let width = 100.0 / counts.bars.len() as f64;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 use quorus_text::results::WITHOUT_POLLS;
 
@@ -98,7 +98,7 @@ impl Options {
 }
 
 /// The form for the text of a filter, and for all choices but the state.
-pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Markup {
+pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Html {
     let select = |name: &str, title: &str, values: &BTreeSet<String>, has_more: bool| {
         let chosen = params.get(name);
         html! {
@@ -131,7 +131,7 @@ pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Markup 
 }
 
 /// Links that choose the start time.
-fn times(params: &Params, page: &str) -> Markup {
+fn times(params: &Params, page: &str) -> Html {
     let link = |since: &str| params.with("since", since).with("from", "").with("until", "").with("page", "").link(page);
     let time = |name: &str| params.get(name).parse::<i64>().ok();
     let since = params.get("since");

@@ -15,7 +15,7 @@ pub(crate) mod table;
 pub(crate) mod tree;
 
 use axum::response::{IntoResponse as _, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
 use quorus_text::results::{POLL_LABEL, WITHOUT_POLLS};
@@ -114,7 +114,7 @@ fn children(params: &Params) -> usize {
     if params.get("filter").split_whitespace().any(|condition| condition.starts_with("parent=")) { usize::MAX } else { tree::CHILDREN }
 }
 
-fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permitted: Permitted) -> Markup {
+fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permitted: Permitted) -> Html {
     let is_live = found.as_ref().is_ok_and(|found| !found.listed.is_long_search);
     let actions = html! {
         @if let Ok(found) = found { div id="all" class="actions" data-live[is_live] { (all(params, found, permitted)) } }
@@ -147,7 +147,7 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permi
 }
 
 /// The saved views, and the form that saves one. `views.js` fills them in.
-fn views() -> Markup {
+fn views() -> Html {
     html! {
         div id="saved-views" role="group" aria-label="Saved views" {}
         form id="save-view" popover {
@@ -167,7 +167,7 @@ fn changes(permitted: Permitted) -> Vec<(&'static str, &'static str)> {
 }
 
 /// The form that sends the checkboxes. It is no live part, so `picks.js` can keep a selection in it.
-fn selection(params: &Params, permitted: Permitted) -> Markup {
+fn selection(params: &Params, permitted: Permitted) -> Html {
     let changes = changes(permitted);
     html! {
         @if !changes.is_empty() {
@@ -186,7 +186,7 @@ fn selection(params: &Params, permitted: Permitted) -> Markup {
 }
 
 /// Links to the failures of all runs that match, and to changes of all of them.
-fn all(params: &Params, found: &Found, permitted: Permitted) -> Markup {
+fn all(params: &Params, found: &Found, permitted: Permitted) -> Html {
     let changes = changes(permitted);
     html! {
         a class="button" href=(params.with("state", "").with("page", "").link("failures")) { "Which steps failed" }
@@ -200,7 +200,7 @@ fn all(params: &Params, found: &Found, permitted: Permitted) -> Markup {
     }
 }
 
-fn list(params: &Params, found: &Found, permitted: Permitted) -> Markup {
+fn list(params: &Params, found: &Found, permitted: Permitted) -> Html {
     let Listed { runs, next, is_long_search, .. } = &found.listed;
     let search = Search::of(&found.filter);
     let is_filtered = !found.filter.is_empty() && found.filter != WITHOUT_POLLS;

@@ -1,6 +1,6 @@
 //! Shows why a search has found a run, and how far it has searched.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::Timestamp;
 use quorus_node_state::{
     query::{self, Condition},
@@ -56,12 +56,12 @@ impl Search {
     }
 
     /// A text in which the words are marked.
-    pub(super) fn marked(&self, text: &str) -> Markup {
+    pub(super) fn marked(&self, text: &str) -> Html {
         marked(&self.found(text))
     }
 
     /// The part of a text around the first word in it.
-    fn excerpt(&self, text: &str) -> Markup {
+    fn excerpt(&self, text: &str) -> Html {
         let found = self.found(&text::brief(text, usize::MAX));
         let first = found.iter().position(|(_, is_found)| *is_found).unwrap_or(0);
         let (from, until) = (first.saturating_sub(BEFORE), found.len().min(first + AFTER));
@@ -69,7 +69,7 @@ impl Search {
     }
 
     /// The search values, labels and errors that have the words. Words in the id or the workflow are marked there.
-    pub(super) fn reasons(&self, run: &v1::Run) -> Vec<Markup> {
+    pub(super) fn reasons(&self, run: &v1::Run) -> Vec<Html> {
         let has = |text: &str, word: &String| text.chars().map(lower).collect::<String>().contains(word.as_str());
         let mut left: Vec<_> = self.words.iter().filter(|word| !has(&run.run_id, word) && !has(&run.workflow, word)).collect();
         let error = text::failure(run.failure.as_ref());
@@ -93,7 +93,7 @@ fn lower(letter: char) -> char {
     if letter == 'ς' { 'σ' } else { letter.to_lowercase().next().unwrap_or(letter) }
 }
 
-fn marked(found: &[(char, bool)]) -> Markup {
+fn marked(found: &[(char, bool)]) -> Html {
     html! {
         @for part in found.chunk_by(|one, next| one.1 == next.1) {
             @let text: String = part.iter().map(|(letter, _)| letter).collect();
@@ -103,7 +103,7 @@ fn marked(found: &[(char, bool)]) -> Markup {
 }
 
 /// Says how far a search has come. `next` is the token of the next page.
-pub(super) fn reach(next: &str) -> Markup {
+pub(super) fn reach(next: &str) -> Html {
     html! {
         @match RunCursor::from_token(next) {
             Some(cursor) => { "Searched back to the runs of " (moment(Some(&timestamp(cursor.started_at.0)))) "." }
@@ -125,7 +125,7 @@ mod tests {
             failure: Some(v1::Failure { r#type: "ExitCode".into(), message, ..Default::default() }),
             ..Default::default()
         };
-        let reasons = |filter: &str| Search::of(filter).reasons(&run).into_iter().map(Markup::into_string).collect::<Vec<_>>();
+        let reasons = |filter: &str| Search::of(filter).reasons(&run).into_iter().map(Html::into_string).collect::<Vec<_>>();
         assert_eq!(Search::of("FLEET").marked(&run.run_id).into_string(), "patch-<mark>fleet</mark>");
         assert_eq!(reasons("fleet MÜLL"), ["customer: <mark>Müll</mark>er"]);
         assert_eq!(reasons("search.customer=M*"), ["customer: Müller"]);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, failed_step};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepStatus};
 use quorus_text as text;
@@ -68,17 +68,17 @@ impl Waits {
 }
 
 /// A table of runs without their parents.
-pub(crate) fn run_table(params: &Params, runs: &[v1::Run]) -> Markup {
+pub(crate) fn run_table(params: &Params, runs: &[v1::Run]) -> Html {
     table(&params.elsewhere(), &runs.iter().map(|run| Row::Run(0, run)).collect::<Vec<_>>(), &Waits::default())
 }
 
 /// `params` are those of the list of runs to which a label leads.
-pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Markup {
+pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Html {
     searched_table(params, rows, waits, &Search::default(), false)
 }
 
 /// Like [`table`]. It shows why a search has found each run, and may have checkboxes.
-pub(super) fn searched_table(params: &Params, rows: &[Row<'_>], waits: &Waits, search: &Search, has_checkboxes: bool) -> Markup {
+pub(super) fn searched_table(params: &Params, rows: &[Row<'_>], waits: &Waits, search: &Search, has_checkboxes: bool) -> Html {
     let of_parent = |parent: &v1::RunParent| within(params, &parent.namespace);
     let to_children = |parent: &v1::RunParent| {
         of_parent(parent).with("page", "").with("filter", format!("{} parent={}", params.get("filter"), parent.run_id).trim()).link("runs")
@@ -122,7 +122,7 @@ fn within(params: &Params, namespace: &str) -> Params {
     if namespace.is_empty() { params.clone() } else { params.in_namespace(namespace) }
 }
 
-fn run_row(params: &Params, (depth, run): (usize, &v1::Run), waits: &Waits, search: &Search, has_checkbox: bool) -> Markup {
+fn run_row(params: &Params, (depth, run): (usize, &v1::Run), waits: &Waits, search: &Search, has_checkbox: bool) -> Html {
     let own = within(params, &run.namespace);
     let state = State::of(run, &waits.approvals);
     // Quorus names a child by its uid. Under its parent, the step that started it says more.

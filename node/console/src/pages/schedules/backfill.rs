@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_node_request::{labels, wire::to_proto};
@@ -109,10 +109,10 @@ pub(super) async fn page(visitor: &Visitor, params: &Params) -> Result<Page, Sta
     let found = start(&visitor.api, params, &range, true).await?;
     let title = format!("Backfill {}", params.get("schedule"));
     let body = question(params, &range, overlap(&range)?.1, &found, format!("{:032x}", SystemClock.unique()));
-    Ok(Page::new(&title, html! { (heading(&title, &Markup::default())) (body) }).under("Schedules"))
+    Ok(Page::new(&title, html! { (heading(&title, &Html::default())) (body) }).under("Schedules"))
 }
 
-fn question(params: &Params, range: &Params, order: &str, found: &v1::BackfillScheduleResponse, request: String) -> Markup {
+fn question(params: &Params, range: &Params, order: &str, found: &v1::BackfillScheduleResponse, request: String) -> Html {
     let runs = text::plural(usize::try_from(found.count).unwrap_or(usize::MAX), "run");
     let given = || RANGE.into_iter().filter(|name| !range.get(name).is_empty()).map(|name| (name, range.get(name).to_owned()));
     let options: String = given().map(|(name, value)| format!(" --{name} {}", text::shell_word(&value))).collect();
@@ -137,7 +137,7 @@ fn question(params: &Params, range: &Params, order: &str, found: &v1::BackfillSc
 }
 
 /// The backfills that are under way, each with the offer to cancel it.
-pub(super) fn list(params: &Params, state: &ScheduleState, why_not: Option<&str>) -> Markup {
+pub(super) fn list(params: &Params, state: &ScheduleState, why_not: Option<&str>) -> Html {
     let row = |backfill: &v1::ScheduleBackfill| {
         let runs = params.elsewhere().with("filter", &format!("label.{}={}", labels::BACKFILL, backfill.id)).link("runs");
         let cancel = format!("{} --cancel --id {}", command(params, "backfill"), backfill.id);
@@ -160,6 +160,7 @@ pub(super) fn list(params: &Params, state: &ScheduleState, why_not: Option<&str>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::Fragment as _;
 
     const NOW: Timestamp = Timestamp { seconds: 1_764_014_401, nanos: 0 };
 
@@ -180,6 +181,6 @@ mod tests {
         let text = offer::words(&ask(7));
         assert!(text.contains("Start 7 runs"), "{text}");
         assert!(text.contains("quorus schedules backfill nightly --from 2025-11-01 --until 2025-11-07 --overlap buffer_one"), "{text}");
-        assert!(!ask(0).0.contains("<form"));
+        assert!(!ask(0).source().contains("<form"));
     }
 }

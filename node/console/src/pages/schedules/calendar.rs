@@ -1,6 +1,6 @@
 //! Calendars: the days on which schedules don't fire, and on which changes may have to wait.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, CalendarStatus};
 use quorus_text as text;
 use tonic::Status;
@@ -16,7 +16,7 @@ use crate::{
 /// The largest number of days and ranges that a row names. The others are counted.
 const DAYS: usize = 6;
 
-pub(super) fn list(params: &Params, answer: &Result<v1::ListCalendarsResponse, Status>, why_not: Option<&str>) -> Markup {
+pub(super) fn list(params: &Params, answer: &Result<v1::ListCalendarsResponse, Status>, why_not: Option<&str>) -> Html {
     let row = |status: &CalendarStatus| {
         let calendar = status.calendar.clone().unwrap_or_default();
         let (name, spec) = (calendar.metadata.unwrap_or_default().name, calendar.spec.unwrap_or_default());
@@ -34,7 +34,7 @@ pub(super) fn list(params: &Params, answer: &Result<v1::ListCalendarsResponse, S
                 (true, None) => badge(Tone::Waiting, "wait on these days"),
                 (true, Some(made)) => html! { (badge(Tone::Unsure, "overridden")) " " (overridden(made)) },
             },
-            if spec.hold_changes { offers.show(why_not) } else { Markup::default() },
+            if spec.hold_changes { offers.show(why_not) } else { Html::default() },
         ]
     };
     html! {

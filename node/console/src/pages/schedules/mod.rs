@@ -9,7 +9,7 @@ mod schedule;
 mod trigger;
 
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, Principal, Problem};
 use quorus_text as text;
 use tonic::Status;
@@ -119,10 +119,10 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     Ok(visitor.show(&params, Page::new("Schedules", body(&params, &answers, &Denials { repair, start, calendars: of_calendars }))))
 }
 
-fn body(params: &Params, answers: &Answers, denials: &Denials) -> Markup {
+fn body(params: &Params, answers: &Answers, denials: &Denials) -> Html {
     let Answers { schedules, triggers, calendars, outcomes, schedule, trigger } = answers;
     html! {
-        (heading("Schedules and triggers", &Markup::default()))
+        (heading("Schedules and triggers", &Html::default()))
         @if let Some(chosen) = schedule { (schedule::detail(params, chosen, outcomes, denials)) }
         @if let Some(state) = trigger { (trigger::detail(params, state, denials.repair.as_deref())) }
         (block("schedules", "Schedules", &schedule::list(params, schedules, outcomes)))
@@ -132,7 +132,7 @@ fn body(params: &Params, answers: &Answers, denials: &Denials) -> Markup {
 }
 
 /// Shows whether a schedule or trigger is paused, with its warnings.
-fn state(is_paused: bool, warnings: &[Problem]) -> Markup {
+fn state(is_paused: bool, warnings: &[Problem]) -> Html {
     html! {
         @if is_paused { (badge(Tone::Paused, "paused")) } @else { (badge(Tone::Good, "on")) }
         @for warning in warnings { " " span class="unsure" { (warning.message) "; " (warning.hint) } }
@@ -140,7 +140,7 @@ fn state(is_paused: bool, warnings: &[Problem]) -> Markup {
 }
 
 /// In whose name a schedule or trigger starts its runs: that of the person who applied it.
-fn starts_as(applied_by: Option<&Principal>) -> Markup {
+fn starts_as(applied_by: Option<&Principal>) -> Html {
     match text::owner(applied_by) {
         owner if !owner.is_empty() => plain(&owner),
         _ => html! { @if let Some(by) = applied_by.filter(|by| !by.subject.is_empty()) { (by.subject) " (unverified)" } },

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, Firing, FiringStatus, RunStatus};
 use quorus_views::report::run_of_firing;
 
@@ -39,7 +39,7 @@ impl Outcomes {
     }
 
     /// The result of a firing, which leads to its run.
-    pub(crate) fn show(&self, params: &Params, firing: &Firing) -> Markup {
+    pub(crate) fn show(&self, params: &Params, firing: &Firing) -> Html {
         if let Some(run) = self.run(params, firing) {
             return html! { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) { (run_badge(run.status())) } };
         }
@@ -49,7 +49,7 @@ impl Outcomes {
             FiringStatus::Skipped => badge(Tone::Skipped, "skipped"),
             FiringStatus::Starting => badge(Tone::Busy, "starting"),
             FiringStatus::Waiting => badge(Tone::Waiting, "waits for an earlier run"),
-            FiringStatus::Unspecified => Markup::default(),
+            FiringStatus::Unspecified => Html::default(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Schedules: their next times, and the results of their firings.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, Firing, Metadata, ScheduleState};
 use quorus_text as text;
 
@@ -29,7 +29,7 @@ pub(super) fn spec(state: &ScheduleState) -> v1::ScheduleSpec {
     state.schedule.as_ref().and_then(|schedule| schedule.spec.clone()).unwrap_or_default()
 }
 
-pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes: &Outcomes) -> Markup {
+pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes: &Outcomes) -> Html {
     let row = |schedule: &ScheduleState| {
         let (Metadata { name, namespace, owner, .. }, spec) = (metadata(schedule), spec(schedule));
         let own = across::of_row(params, &namespace);
@@ -58,19 +58,19 @@ pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes
     }
 }
 
-fn workflow(params: &Params, name: &str) -> Markup {
+fn workflow(params: &Params, name: &str) -> Html {
     html! { a href=(params.elsewhere().with("name", name).link("workflow")) { (name) } }
 }
 
 /// The result of the last firing.
-fn last(params: &Params, firing: &Firing, outcomes: &Outcomes) -> Markup {
+fn last(params: &Params, firing: &Firing, outcomes: &Outcomes) -> Html {
     html! {
         (outcomes.show(params, firing)) " "
         span class="quiet" { (when(firing.scheduled_at.as_ref())) " " (text::cut(&text::firing_reason(firing), 80)) }
     }
 }
 
-pub(super) fn detail(params: &Params, Chosen { state: schedule, firings }: &Chosen, outcomes: &Outcomes, denials: &Denials) -> Markup {
+pub(super) fn detail(params: &Params, Chosen { state: schedule, firings }: &Chosen, outcomes: &Outcomes, denials: &Denials) -> Html {
     let details = html! {
         div class="columns" { (about(params, schedule)) div { h3 { "Next times" } (next(schedule)) } }
         (backfill::list(params, schedule, denials.repair.as_deref()))
@@ -82,7 +82,7 @@ pub(super) fn detail(params: &Params, Chosen { state: schedule, firings }: &Chos
     }
 }
 
-fn about(params: &Params, state: &ScheduleState) -> Markup {
+fn about(params: &Params, state: &ScheduleState) -> Html {
     let spec = spec(state);
     let run = spec.run.clone().unwrap_or_default();
     let to_run = |id: &str| params.elsewhere().with("id", id).link("run");
@@ -151,7 +151,7 @@ fn offers(params: &Params, state: &ScheduleState, denials: &Denials) -> Offers {
     }
 }
 
-fn next(state: &ScheduleState) -> Markup {
+fn next(state: &ScheduleState) -> Html {
     html! {
         @if state.pause.is_some() { p class="quiet" { "None, because it is paused. These would be next:" } }
         @if state.next.is_empty() { p class="quiet" { "It never fires again." } }
@@ -159,7 +159,7 @@ fn next(state: &ScheduleState) -> Markup {
     }
 }
 
-fn firing_list(params: &Params, answer: &v1::ListFiringsResponse, outcomes: &Outcomes) -> Markup {
+fn firing_list(params: &Params, answer: &v1::ListFiringsResponse, outcomes: &Outcomes) -> Html {
     let row = |firing: &Firing| {
         let by = firing.requested_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
         let cause = text::lower(firing.cause().as_str_name(), "FIRING_CAUSE_");
@@ -169,7 +169,7 @@ fn firing_list(params: &Params, answer: &v1::ListFiringsResponse, outcomes: &Out
             html! { @if !firing.run_id.is_empty() { a href=(params.elsewhere().with("id", &firing.run_id).link("run")) { (firing.run_id) } } },
             outcomes.run(params, firing).map(|run| duration(run.started_at.as_ref(), run.ended_at.as_ref())).unwrap_or_default(),
             html! { (cause) @if !by.is_empty() { ", by " (by) } },
-            if firing.started_at.is_some() { duration(firing.due_at.as_ref(), firing.started_at.as_ref()) } else { Markup::default() },
+            if firing.started_at.is_some() { duration(firing.due_at.as_ref(), firing.started_at.as_ref()) } else { Html::default() },
             plain(&text::cut(&text::firing_reason(firing), REASON_MAX)),
         ]
     };

@@ -1,6 +1,6 @@
 //! Triggers: the events that they accept, and the runs and signals that these lead to.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, Metadata, TriggerState};
 use quorus_text as text;
 
@@ -20,7 +20,7 @@ fn spec(state: &TriggerState) -> v1::TriggerSpec {
     state.trigger.as_ref().and_then(|trigger| trigger.spec.clone()).unwrap_or_default()
 }
 
-pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Markup {
+pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Html {
     let row = |trigger: &TriggerState| {
         let (Metadata { name, namespace, owner, .. }, spec) = (metadata(trigger), spec(trigger));
         let own = across::of_row(params, &namespace);
@@ -44,7 +44,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Markup
 }
 
 /// The workflow that an event starts, or the signal that it sends.
-fn starts(spec: &v1::TriggerSpec) -> Markup {
+fn starts(spec: &v1::TriggerSpec) -> Html {
     let workflow = text::trigger_start(spec).workflow;
     html! {
         @if let Some(signal) = &spec.signal { "signal " (signal.name) @if !workflow.is_empty() { ", " } }
@@ -52,7 +52,7 @@ fn starts(spec: &v1::TriggerSpec) -> Markup {
     }
 }
 
-pub(super) fn detail(params: &Params, trigger: &TriggerState, why_not: Option<&str>) -> Markup {
+pub(super) fn detail(params: &Params, trigger: &TriggerState, why_not: Option<&str>) -> Html {
     let (metadata, spec) = (metadata(trigger), spec(trigger));
     let (name, start) = (metadata.name.as_str(), text::trigger_start(&spec));
     let started = params.elsewhere().with("filter", &format!("label.quorus.trigger={name}")).link("runs");

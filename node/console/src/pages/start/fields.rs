@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::{Map, Value};
 
 use crate::params::Params;
@@ -228,7 +228,7 @@ impl Field {
 
     /// Shows the field. `given` has the values of all fields. `sent` is true if they come from a sent form: then an
     /// empty field is not filled with its default. `number` is the position of the field on the page.
-    pub(in crate::pages) fn show(&self, number: usize, given: &Params, sent: bool, mistakes: &Mistakes) -> Markup {
+    pub(in crate::pages) fn show(&self, number: usize, given: &Params, sent: bool, mistakes: &Mistakes) -> Html {
         let (text, kind) = (self.shown(given, sent), self.kind.name());
         let (id, mistake) = (format!("field-{number}"), mistakes.get(&self.name));
         let (about, wrong) = (format!("{id}-about"), format!("{id}-wrong"));

@@ -4,7 +4,7 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::WorkflowVersion;
 
 use super::{metadata, of_workflow};
@@ -28,12 +28,12 @@ pub(super) fn download(version: &WorkflowVersion) -> Response {
 }
 
 /// When and by whom a version was applied.
-pub(super) fn applied(version: &WorkflowVersion) -> Markup {
+pub(super) fn applied(version: &WorkflowVersion) -> Html {
     let by = version.applied_by.as_ref().filter(|by| !by.subject.is_empty());
     html! { (when(version.applied_at.as_ref())) @if let Some(by) = by { " by " bdi { (by.subject) } @if !by.verified { " (unverified)" } } }
 }
 
-pub(super) fn view(params: &Params, version: &WorkflowVersion) -> Markup {
+pub(super) fn view(params: &Params, version: &WorkflowVersion) -> Html {
     let text = yaml(version);
     let file = of_workflow(params).with("tab", "definition").with("version", &version.version.to_string()).with("format", "yaml");
     let lines = text.lines().count();
@@ -50,7 +50,7 @@ pub(super) fn view(params: &Params, version: &WorkflowVersion) -> Markup {
 }
 
 /// The lines of a text that `quorus_language::to_yaml` has printed, with keys and expressions marked.
-pub(super) fn coloured(text: &str) -> impl Iterator<Item = Markup> {
+pub(super) fn coloured(text: &str) -> impl Iterator<Item = Html> {
     // The column of the key whose value is a block of lines, such as a script.
     let mut block = None;
     text.lines().map(move |line| {
@@ -66,7 +66,7 @@ pub(super) fn coloured(text: &str) -> impl Iterator<Item = Markup> {
     })
 }
 
-fn value(text: &str) -> Markup {
+fn value(text: &str) -> Html {
     html! {
         @for part in text.split_inclusive('}') {
             @match part.find("${").filter(|at| part.ends_with('}') && !part[..*at].ends_with('$')) {
@@ -80,11 +80,12 @@ fn value(text: &str) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::Fragment as _;
 
     #[test]
     fn keys_and_expressions_are_marked_and_scripts_stay_text() {
         let text = "- id: a\n  command: |\n    echo: <b> $${x}\n  url: \"h://${input.host}/\"\n  - \"x: y\"\n";
-        let lines: Vec<_> = coloured(text).map(|line| line.0.replace("span class=\"source-", "").replace("\">", ">")).collect();
+        let lines: Vec<_> = coloured(text).map(|line| line.source().replace("span class=\"source-", "").replace("\">", ">")).collect();
         let expected = [
             "- <key>id</span>: a",
             "  <key>command</span>: |",

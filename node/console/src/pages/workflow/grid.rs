@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use futures::{StreamExt as _, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, RoleName};
 use quorus_proto::v1::{self, PlannedStep, Run, StepState, StepStatus};
 use quorus_text as text;
@@ -85,13 +85,7 @@ async fn steps(visitor: &Visitor, run: &Run) -> Result<Steps, Status> {
 }
 
 /// `all` is the number of runs from which the columns were taken.
-pub(super) fn view(
-    params: &Params,
-    plan: &[PlannedStep],
-    columns: &[Column<'_>],
-    pending: &v1::ListApprovalsResponse,
-    all: usize,
-) -> Markup {
+pub(super) fn view(params: &Params, plan: &[PlannedStep], columns: &[Column<'_>], pending: &v1::ListApprovalsResponse, all: usize) -> Html {
     if columns.is_empty() {
         return html! { h2 { "Last runs" } p class="empty" { "This workflow has no runs yet." } };
     }
@@ -192,12 +186,12 @@ fn look(tone: Tone) -> &'static str {
 }
 
 /// The usual states have no icon, so that the others stand out.
-fn mark(tone: Tone) -> Markup {
+fn mark(tone: Tone) -> Html {
     html! { @if !matches!(tone, Tone::Good | Tone::Pending) { (tone.icon()) } }
 }
 
 /// The keyboard skips cells. It reaches a run through the head of its column.
-fn cell(run: &Params, state: &StepState, (tone, words): (Tone, String)) -> Markup {
+fn cell(run: &Params, state: &StepState, (tone, words): (Tone, String)) -> Html {
     let took = step_ms(state).filter(|_| state.status() != StepStatus::Skipped).map(|ms| format!(", {}", span(ms))).unwrap_or_default();
     html! {
         a class={ "step-cell " (look(tone)) } href=(run.with("step", &state.step).link("run")) tabindex="-1"

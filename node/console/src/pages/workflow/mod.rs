@@ -19,7 +19,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, Metadata, WorkflowVersion};
 use quorus_text as text;
@@ -32,7 +32,7 @@ use crate::{
     graph,
     offer::Permitted,
     params::Params,
-    parts::{Tone, badge, icon, missing, web_link, when},
+    parts::{Fragment as _, Tone, badge, icon, missing, web_link, when},
     visitor::Visitor,
     zone,
 };
@@ -62,7 +62,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
             let (runs, related) =
                 tokio::join!(runs::last(&visitor, &params, params.get("name"), RUNS_MAX), related::view(&visitor, &params));
             let runs = runs?;
-            let version = version_of(&visitor, &format!("{}{}", head.0, related.0), &runs);
+            let version = version_of(&visitor, &format!("{}{}", head.source(), related.source()), &runs);
             if visitor.has == version {
                 return Ok(visitor.unchanged());
             }
@@ -111,7 +111,7 @@ fn version_of(visitor: &Visitor, other_parts: &str, runs: &[v1::Run]) -> String 
     format!("\"{}\"", fingerprint(format!("{} {} {period} {other_parts} {runs:?}", visitor.name, zone::name()).as_bytes()))
 }
 
-fn head(params: &Params, shown: &WorkflowVersion, latest: u64, permitted: Permitted) -> Markup {
+fn head(params: &Params, shown: &WorkflowVersion, latest: u64, permitted: Permitted) -> Html {
     let metadata = metadata(shown);
     let named = params.elsewhere().with("workflow", &metadata.name);
     let to_tab = |tab: &str| of_workflow(params).with("version", params.get("version")).with("tab", tab).link("workflow");
@@ -156,7 +156,7 @@ fn head(params: &Params, shown: &WorkflowVersion, latest: u64, permitted: Permit
 }
 
 /// `runs` are the last runs, the newest first.
-async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, runs: &[v1::Run], related: &Markup) -> Markup {
+async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, runs: &[v1::Run], related: &Html) -> Html {
     let all: Vec<_> = runs.iter().collect();
     let (plan, columns, pending) =
         tokio::join!(plan(visitor, shown.workflow.clone()), grid::read(visitor, runs), runs::pending(visitor, params, &all));
@@ -180,7 +180,7 @@ async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, r
     }
 }
 
-fn figures(params: &Params, runs: &[v1::Run], pending: &v1::ListApprovalsResponse) -> Markup {
+fn figures(params: &Params, runs: &[v1::Run], pending: &v1::ListApprovalsResponse) -> Html {
     let (results, newest) = (Results::of(runs), &runs[0]);
     let took = |percent: usize| results.duration(percent).map_or_else(|| "–".to_owned(), text::span);
     let to_repaired = runs::link(params, params.get("name"), "repaired=true status=succeeded");
@@ -208,7 +208,7 @@ mod tests {
     fn the_buttons_of_an_older_version_say_which_version_they_use() {
         let workflow = v1::Workflow { metadata: Some(Metadata { name: "shop".into(), ..Default::default() }), ..Default::default() };
         let shown = WorkflowVersion { version: 2, workflow: Some(workflow), ..Default::default() };
-        let [latest, older] = [2, 3].map(|latest| head(&Params::parse("name=shop&version=2"), &shown, latest, Permitted::ALL).0);
+        let [latest, older] = [2, 3].map(|latest| head(&Params::parse("name=shop&version=2"), &shown, latest, Permitted::ALL).source());
         assert!(latest.contains("try?workflow=shop") && latest.contains("Start a run"), "{latest}");
         assert!(older.contains("try?version=2&amp;workflow=shop") && older.contains("Start the latest version (3)"), "{older}");
     }

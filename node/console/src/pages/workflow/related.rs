@@ -1,6 +1,6 @@
 //! The schedules and triggers that start a workflow, and the objectives for which its runs count.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1;
 use quorus_text as text;
 use tonic::{Response, Status};
@@ -15,9 +15,9 @@ use crate::{
 const SEARCHED_MAX: u32 = 1_000;
 
 /// The entries of one kind, and whether the namespace has more than were searched.
-type Found = (Vec<Markup>, bool);
+type Found = (Vec<Html>, bool);
 
-pub(super) async fn view(visitor: &Visitor, params: &Params) -> Markup {
+pub(super) async fn view(visitor: &Visitor, params: &Params) -> Html {
     let (namespace, page_size) = (|| params.namespace().to_owned(), SEARCHED_MAX);
     let (mut of_schedules, mut of_triggers, mut of_slos) = (visitor.api.schedules(), visitor.api.triggers(), visitor.api.slos());
     let answers = tokio::join!(
@@ -32,7 +32,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params) -> Markup {
     }
 }
 
-fn list<T>(title: &str, answer: Result<Response<T>, Status>, find: impl Fn(&T) -> Found) -> Markup {
+fn list<T>(title: &str, answer: Result<Response<T>, Status>, find: impl Fn(&T) -> Found) -> Html {
     html! {
         h2 { (title) }
         @match answer.map(|answer| find(answer.get_ref())) {
@@ -45,7 +45,7 @@ fn list<T>(title: &str, answer: Result<Response<T>, Status>, find: impl Fn(&T) -
     }
 }
 
-fn entry(link: &str, name: &str, state: &Markup, about: &Markup) -> Markup {
+fn entry(link: &str, name: &str, state: &Html, about: &Html) -> Html {
     html! { a href=(link) { (name) } span { (state) } span class="quiet" { (about) } }
 }
 
@@ -90,6 +90,7 @@ fn objectives(params: &Params, answer: &v1::ListSlosResponse) -> Found {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::Fragment as _;
 
     fn named(name: &str) -> Option<v1::Metadata> {
         Some(v1::Metadata { name: name.into(), ..v1::Metadata::default() })
@@ -124,7 +125,7 @@ mod tests {
         for ((entries, _), link) in
             found.iter().zip(["schedules?schedule=nightly-etl\"", "schedules?trigger=on-etl\"", "objectives?slo=etl-works"])
         {
-            assert!(entries[0].0.contains(link), "{link} is not in {}", entries[0].0);
+            assert!(entries[0].source().contains(link), "{link} is not in {}", entries[0].source());
         }
     }
 }

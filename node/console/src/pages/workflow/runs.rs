@@ -1,6 +1,6 @@
 //! The last runs of a workflow, and figures about them. Dry runs and redrives are left out.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, ListApprovalsResponse, Run, RunStatus};
 use quorus_views::report::{Outcome, is_whole_run};
 use tonic::Status;
@@ -47,7 +47,7 @@ pub(crate) async fn pending(visitor: &Visitor, params: &Params, runs: &[&Run]) -
 }
 
 /// The state of a run, as a link to it.
-pub(crate) fn state_link(params: &Params, run: &Run, pending: &ListApprovalsResponse) -> Markup {
+pub(crate) fn state_link(params: &Params, run: &Run, pending: &ListApprovalsResponse) -> Html {
     let state = State::of(run, pending);
     html! { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (badge(state.tone(), &state.words())) } }
 }
@@ -81,7 +81,7 @@ pub(super) fn scale(durations_ms: impl Iterator<Item = i64> + Clone) -> (i64, bo
 }
 
 /// A bar that leads to a run. It has the whole height if the run took at least `scale_ms`, and is an outline if it has not ended.
-pub(super) fn bar(params: &Params, run: &Run, state: State, scale_ms: i64, is_tab_stop: bool) -> Markup {
+pub(super) fn bar(params: &Params, run: &Run, state: State, scale_ms: i64, is_tab_stop: bool) -> Html {
     let height = took_ms(run).map_or(100, |ms| (100 * ms / scale_ms.max(1)).clamp(12, 100));
     let tone = if Outcome::of(run) == Some(Outcome::Repaired) { Tone::Retrying } else { state.tone() };
     html! {
@@ -94,7 +94,7 @@ pub(super) fn bar(params: &Params, run: &Run, state: State, scale_ms: i64, is_ta
 }
 
 /// A bar for each run, from the oldest to the newest. The keyboard skips them; the list of runs has the same links.
-pub(crate) fn strip(params: &Params, runs: &[Run], pending: &ListApprovalsResponse) -> Markup {
+pub(crate) fn strip(params: &Params, runs: &[Run], pending: &ListApprovalsResponse) -> Html {
     let (scale_ms, _) = scale(runs.iter().filter_map(took_ms));
     html! {
         @if !runs.is_empty() {

@@ -1,7 +1,7 @@
 //! The templates that a namespace may use. The parameter `name` chooses one, as a `use` names it.
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_language::{SHIPPED_NAMESPACE, shipped_templates, to_json_value, value_to_yaml};
 use quorus_proto::v1::{self, TemplateStatus};
 use quorus_text as text;
@@ -44,12 +44,12 @@ fn full_name(status: &TemplateStatus) -> String {
     format!("{namespace}/{name}")
 }
 
-fn body(params: &Params, listed: &v1::ListTemplatesResponse) -> Markup {
+fn body(params: &Params, listed: &v1::ListTemplatesResponse) -> Html {
     let rows: Vec<_> = listed.templates.iter().map(|status| row(params, status)).collect();
     let name = params.get("name");
     let wanted = if name.contains('/') { name.to_owned() } else { format!("{}/{name}", params.namespace()) };
     html! {
-        (heading("Templates", &Markup::default()))
+        (heading("Templates", &Html::default()))
         @match listed.templates.iter().find(|status| full_name(status) == wanted) {
             Some(status) => (source(status)),
             None if name.is_empty() => {}
@@ -60,7 +60,7 @@ fn body(params: &Params, listed: &v1::ListTemplatesResponse) -> Markup {
     }
 }
 
-fn row(params: &Params, status: &TemplateStatus) -> Vec<Markup> {
+fn row(params: &Params, status: &TemplateStatus) -> Vec<Html> {
     let (name, about) = (full_name(status), metadata(status));
     let users = html! {
         @for (position, copy) in status.copies.iter().take(USERS_MAX).enumerate() {
@@ -79,7 +79,7 @@ fn row(params: &Params, status: &TemplateStatus) -> Vec<Markup> {
     ]
 }
 
-fn source(status: &TemplateStatus) -> Markup {
+fn source(status: &TemplateStatus) -> Html {
     let text = status.template.as_ref().map(|template| value_to_yaml(&to_json_value(template))).unwrap_or_default();
     let (name, lines) = (full_name(status), text.lines().count());
     html! {

@@ -1,6 +1,6 @@
 //! Charts of the last runs of a workflow over time: how long they took, and how they ended.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{Run, RunStatus};
 use quorus_text as text;
 use quorus_views::report::{Outcome, Results};
@@ -56,7 +56,7 @@ impl Times {
 }
 
 /// The frame of a chart: labels below it, and lines for `levels`, which divide the height evenly.
-fn frame(ticks: &[(f64, String)], levels: &[String], marks: &Markup) -> Markup {
+fn frame(ticks: &[(f64, String)], levels: &[String], marks: &Html) -> Html {
     html! {
         svg class="trend" aria-hidden="true" {
             @for (index, label) in levels.iter().enumerate() {
@@ -71,7 +71,7 @@ fn frame(ticks: &[(f64, String)], levels: &[String], marks: &Markup) -> Markup {
 }
 
 /// Draws both charts. `runs` are sorted from the newest to the oldest.
-pub(super) fn view(params: &Params, runs: &[Run]) -> Markup {
+pub(super) fn view(params: &Params, runs: &[Run]) -> Html {
     let times = Times::of(runs);
     let about = format!("last {}, in the order of their start ({})", text::plural(runs.len(), "run"), zone::name());
     let about = if runs.iter().any(|run| run.repaired) { format!("{about}, without repaired ones") } else { about };
@@ -94,7 +94,7 @@ pub(super) fn view(params: &Params, runs: &[Run]) -> Markup {
 
 /// A dot for each run that has ended, and a line where a newer version begins. The runs are evenly spaced, so that
 /// those which started together don't hide each other.
-fn durations(params: &Params, runs: &[Run]) -> Markup {
+fn durations(params: &Params, runs: &[Run]) -> Html {
     let x = |age: usize| 100.0 - (age as f64 + 0.5) * 100.0 / runs.len() as f64;
     let all = || runs.iter().filter_map(took_ms);
     let longest_ms = all().max().unwrap_or(0);
@@ -149,7 +149,7 @@ fn result(run: &Run) -> usize {
 }
 
 /// A bar for each period, which leads to its runs.
-fn results(params: &Params, runs: &[Run], times: &Times) -> Markup {
+fn results(params: &Params, runs: &[Run], times: &Times) -> Html {
     let mut periods = vec![[0_usize; RESULTS.len()]; ((times.to_ms - times.from_ms) / times.period_ms) as usize];
     for run in runs {
         periods[((started_ms(run) - times.from_ms) / times.period_ms) as usize][result(run)] += 1;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_proto::v1::{self, WorkflowVersion};
 use quorus_text as text;
 use similar::{ChangeTag, TextDiff};
@@ -22,7 +22,7 @@ const CONTEXT: usize = 4;
 /// After this time, the comparison returns a result that is correct but may be longer than necessary.
 const COMPARE_WITHIN: Duration = Duration::from_millis(300);
 
-pub(super) async fn view(visitor: &Visitor, params: &Params, shown: &WorkflowVersion) -> Result<Markup, Refusal> {
+pub(super) async fn view(visitor: &Visitor, params: &Params, shown: &WorkflowVersion) -> Result<Html, Refusal> {
     let request = v1::ListWorkflowVersionsRequest {
         namespace: params.namespace().to_owned(),
         name: params.get("name").to_owned(),
@@ -54,7 +54,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, shown: &WorkflowVer
     })
 }
 
-fn list(params: &Params, view: &Params, listed: &v1::ListWorkflowVersionsResponse, shown: u64) -> Markup {
+fn list(params: &Params, view: &Params, listed: &v1::ListWorkflowVersionsResponse, shown: u64) -> Html {
     let link = |version: u64| view.with("page", params.get("page")).with("version", &version.to_string()).link("workflow");
     html! {
         @for version in &listed.versions {
@@ -74,7 +74,7 @@ fn list(params: &Params, view: &Params, listed: &v1::ListWorkflowVersionsRespons
 }
 
 /// The lines that differ, with some lines around them. They belong into an element with the class `source`.
-pub(crate) fn differences(old: &str, new: &str, lines_max: usize) -> Markup {
+pub(crate) fn differences(old: &str, new: &str, lines_max: usize) -> Html {
     let diff = TextDiff::configure().timeout(COMPARE_WITHIN).diff_lines(old, new);
     let groups = diff.grouped_ops(CONTEXT);
     if groups.is_empty() {
@@ -108,6 +108,7 @@ pub(crate) fn differences(old: &str, new: &str, lines_max: usize) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::Fragment as _;
 
     #[test]
     fn changed_lines_are_shown_with_their_numbers_and_neighbours() {
@@ -118,7 +119,7 @@ mod tests {
         assert_eq!(["<del", "<ins", "source-gap"].map(|part| shown.matches(part).count()), [2, 2, 1], "{shown}");
         assert!(shown.contains(r#"data-numbers="        35">+ "#) && shown.contains("&lt;new&gt;"), "{shown}");
         assert!(shown.contains(">k9<") && !shown.contains(">k10<"), "{shown}");
-        assert!(differences("a: 1\n", "a: 1\n", LINES_MAX).0.contains("the same definition"));
-        assert!(differences("", &"a: 1\n".repeat(LINES_MAX + 1), LINES_MAX).0.contains("Of 5001 lines"));
+        assert!(differences("a: 1\n", "a: 1\n", LINES_MAX).source().contains("the same definition"));
+        assert!(differences("", &"a: 1\n".repeat(LINES_MAX + 1), LINES_MAX).source().contains("Of 5001 lines"));
     }
 }

@@ -172,7 +172,7 @@ impl Checker<'_> {
         if let Expr::Call(CallExpr { func_name, args, .. }) = &node.expr
             && let (operators::IN, [asked, of]) = (func_name.as_str(), args.as_slice())
         {
-            return Some((vec![key(asked)?], true)).filter(|_| self.spelled_path(of).is_some());
+            return self.spelled_path(of).is_some().then_some((vec![key(asked)?], true));
         }
         let mut keys = Vec::new();
         while self.spelled_path(node).is_none() {

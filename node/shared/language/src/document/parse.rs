@@ -100,7 +100,7 @@ pub(crate) fn comments(text: &str) -> Vec<Span> {
         block_nesting_limit: DEPTH_MAX,
     };
     let events = Parser::new_from_str_with_options(text, options).map_while(Result::ok);
-    events.filter(|(event, _)| matches!(event, Event::Comment(..))).map(|(_, span)| byte_span(&span)).collect()
+    events.filter(|(event, _)| matches!(event, Event::Comment { .. })).map(|(_, span)| byte_span(&span)).collect()
 }
 
 fn broken(finding: Finding) -> Document {
@@ -136,7 +136,7 @@ impl<'a> Composer<'a> {
         match self.events.next() {
             Some(Ok((event, span))) => Ok((event, byte_span(&span))),
             Some(Err(error)) => Err(Box::new(syntax::finding(self.text, &error))),
-            None => Ok((Event::StreamEnd, Span::new(self.text.len(), self.text.len()))),
+            None => Err(Box::new(Finding::error("syntax", "", Span::new(self.text.len(), self.text.len()), "the text ends too early"))),
         }
     }
 
@@ -144,8 +144,8 @@ impl<'a> Composer<'a> {
     fn document(&mut self) -> Result<Option<Node>, Stop> {
         loop {
             match self.next()? {
-                (Event::StreamEnd, _) => return Ok(None),
-                (Event::DocumentStart(..), _) => {
+                (Event::StreamEnd { .. }, _) => return Ok(None),
+                (Event::DocumentStart { .. }, _) => {
                     self.anchors.clear();
                     let (event, span) = self.next()?;
                     let (root, _) = self.node(event, span, 1)?;
@@ -168,27 +168,27 @@ impl<'a> Composer<'a> {
     fn node(&mut self, event: Event<'a>, span: Span, depth: usize) -> Result<(Node, usize), Stop> {
         self.spend(1, depth, span)?;
         let (node, height, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let kind = self.scalar_kind(&text, style, tag.as_deref(), span);
                 let layout = layout(self.text, span, &text, style);
                 let scalar = Scalar { text: text.into_owned(), kind, layout };
-                if style == ScalarStyle::Plain {
+                if style.is_plain() {
                     self.findings.extend(typography::odd_quotes(&scalar, span));
                 }
                 (Node { span, value: Value::Scalar(scalar) }, 1, anchor)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 self.collection_tag(tag.as_deref(), "seq", span);
                 let (node, height) = self.list(span, depth)?;
                 (node, height, anchor)
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 self.collection_tag(tag.as_deref(), "map", span);
                 let (node, height) = self.map(span, depth)?;
                 (node, height, anchor)
             }
-            Event::Alias(id) => return self.alias(id, span, depth),
-            Event::UnresolvedAlias(name) => {
+            Event::Alias { anchor_id, .. } => return self.alias(anchor_id, span, depth),
+            Event::UnresolvedAlias { name, .. } => {
                 self.findings.push(
                     Finding::error("unknown-anchor", "", span, format!("no anchor `&{name}` stands before this alias"))
                         .hint("quote a text that starts with `*`"),
@@ -231,7 +231,7 @@ impl<'a> Composer<'a> {
         let (mut items, mut height) = (Vec::new(), 0);
         loop {
             let (event, span) = self.next()?;
-            if event == Event::SequenceEnd {
+            if matches!(event, Event::SequenceEnd { .. }) {
                 let end = end_of(span, items.last().map(|item: &Node| item.span.end), start);
                 return Ok((Node { span: Span::new(start.start, end), value: Value::List(items) }, height + 1));
             }
@@ -246,13 +246,13 @@ impl<'a> Composer<'a> {
         let mut merges = Vec::new();
         loop {
             let (event, span) = self.next()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 let end = end_of(span, entries.last().map(|entry| entry.value.span.end), start);
                 self.merge(&mut entries, merges)?;
                 let first = entries.first().map_or(start.start, |entry| entry.key.span.start.min(start.start));
                 return Ok((Node { span: Span::new(first, end), value: Value::Map(entries) }, height + 1));
             }
-            let plain_merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text == "<<");
+            let plain_merge = matches!(&event, Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. } if value == "<<");
             let (key, _) = self.node(event, span, depth + 1)?;
             let (event, span) = self.next()?;
             let (mut value, value_height) = self.node(event, span, depth + 1)?;

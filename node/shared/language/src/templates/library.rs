@@ -242,7 +242,7 @@ pub fn copy_of(full_name: &str, template: &StepTemplate) -> TemplateSpec {
 pub fn copy_digest(copy: &TemplateSpec) -> String {
     let spec = WorkflowSpec { templates: [(String::new(), copy.clone())].into(), ..WorkflowSpec::default() };
     let (bytes, _) = canonical(&Workflow { spec: Some(spec), ..Workflow::default() });
-    format!("{:x}", Sha256::digest(bytes))
+    data_encoding::HEXLOWER.encode(&Sha256::digest(bytes))
 }
 
 /// A template in the form that the cluster stores: equal templates have equal bytes.

@@ -68,7 +68,7 @@ fn cut(text: &str) -> &str {
 
 /// The entries of a run, each as a field and its value. `values` are its search values.
 pub(crate) fn entries<'a>(row: &'a RunRow, values: &'a BTreeMap<String, String>) -> impl Iterator<Item = (Field<'a>, &'a str)> {
-    let parent = Some((Field::Parent, row.parent.as_str())).filter(|_| !row.parent.is_empty());
+    let parent = (!row.parent.is_empty()).then_some((Field::Parent, row.parent.as_str()));
     let labels = row.labels.iter().map(|(name, value)| (Field::Label(name), value.as_str()));
     let values = values.iter().map(|(name, value)| (Field::SearchValue(name), value.as_str()));
     [(Field::RunId, row.run_id.as_str())].into_iter().chain(parent).chain(labels).chain(values)

@@ -32,7 +32,7 @@ impl ClusterInfo {
     pub fn places(&self) -> BTreeMap<Place, BTreeSet<NodeId>> {
         let mut places: BTreeMap<Place, BTreeSet<NodeId>> = BTreeMap::new();
         for (node, info) in &self.nodes {
-            let region = Some("").filter(|_| !info.region().is_empty());
+            let region = (!info.region().is_empty()).then_some("");
             for zone in region.into_iter().chain(info.labels.get("zone").map(String::as_str).filter(|zone| !zone.is_empty())) {
                 places.entry(Place { region: info.region().to_owned(), zone: zone.to_owned() }).or_default().insert(*node);
             }

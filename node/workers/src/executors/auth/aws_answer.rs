@@ -76,7 +76,7 @@ fn has_root(xml: &str, name: &str) -> bool {
     let mut reader = Reader::from_str(xml);
     loop {
         match reader.read_event() {
-            Ok(Event::Start(root)) => return root.local_name().as_ref() == name.as_bytes(),
+            Ok(Event::Start(root)) => return root.local_name().as_ref() == name,
             Ok(Event::Decl(_) | Event::Text(_) | Event::Comment(_)) => {}
             _ => return false,
         }
@@ -88,8 +88,8 @@ pub(super) fn element(xml: &str, name: &str) -> Option<String> {
     let mut reader = Reader::from_str(xml);
     loop {
         match reader.read_event().ok()? {
-            Event::Start(start) if start.local_name().as_ref() == name.as_bytes() => {
-                let text = reader.read_text(start.name()).ok()?.decode().ok()?;
+            Event::Start(start) if start.local_name().as_ref() == name => {
+                let text = reader.read_text(start.name()).ok()?.into_inner();
                 return Some(unescape(text.trim()).ok()?.into_owned());
             }
             Event::Eof => return None,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{CompensationState, StepStatus};
 use quorus_text as text;
@@ -64,7 +64,7 @@ struct Drawing<'d> {
 }
 
 /// Draws the try with the number in the parameter `try`, or else the last one.
-pub(super) fn timeline(params: &Params, tries: &[Try], plan: &Plan<'_>, notes: &[String], now_ms: i64) -> Markup {
+pub(super) fn timeline(params: &Params, tries: &[Try], plan: &Plan<'_>, notes: &[String], now_ms: i64) -> Html {
     let number = params.number("try").map_or(tries.len(), |number| number as usize).clamp(1, tries.len().max(1));
     let Some(chosen) = tries.get(number - 1) else { return html! { p class="empty" { "Nothing has happened yet." } } };
     let view = ["tab", "try", "zoom"].iter().fold(of_run(params), |view, name| view.with(name, params.get(name)));
@@ -123,7 +123,7 @@ impl Drawing<'_> {
     }
 
     /// How the time divides into working and waiting, and the buttons for the zoom.
-    fn summary(&self, is_zoomed: bool) -> Markup {
+    fn summary(&self, is_zoomed: bool) -> Html {
         let (total_ms, working_ms) = (self.tree.end_ms - self.origin_ms, self.tree.working_ms());
         let selected = self.tree.rows.iter().find(|row| !row.step.is_empty() && row.step == self.selected);
         let around = selected.map(|row| row.period(self.tree.end_ms)).filter(|(from, to)| from < to).map(|(from_ms, to_ms)| {
@@ -151,7 +151,7 @@ impl Drawing<'_> {
     }
 
     /// The labels of the axis. For `charts.js`, `data-scale` has pairs of a position and a time.
-    fn ruler(&self) -> Markup {
+    fn ruler(&self) -> Html {
         let ends = self.axis.pieces.iter().flat_map(|piece| [(piece.begin, piece.from_ms), (piece.end, piece.to_ms)]);
         let scale: Vec<_> = ends.map(|(place, at_ms)| format!("{place:.3}:{}", at_ms - self.origin_ms)).collect();
         html! {
@@ -169,7 +169,7 @@ impl Drawing<'_> {
     }
 
     /// What is behind the lines: the grid, the shortened times, and the critical path.
-    fn backdrop(&self, lines: &[Line]) -> Markup {
+    fn backdrop(&self, lines: &[Line]) -> Html {
         let (mut path, mut top) = (Vec::new(), 0);
         for line in lines {
             let (from_ms, to_ms) = self.tree.period(line.row);
@@ -193,7 +193,7 @@ impl Drawing<'_> {
         }
     }
 
-    fn legend(&self) -> Markup {
+    fn legend(&self) -> Html {
         let drawn = self.tree.rows.iter().filter(|row| row.status != StepStatus::Skipped);
         let mut kinds: Vec<_> = drawn
             .flat_map(|row| row.bars.iter().chain(row.calls.lanes.iter().flat_map(|lane| &lane.bars)))
@@ -208,7 +208,7 @@ impl Drawing<'_> {
     }
 
     /// The line of a step or an item. All of it is a link that selects the step.
-    fn line(&self, line: &Line) -> Markup {
+    fn line(&self, line: &Line) -> Html {
         let (row, (from_ms, to_ms)) = (&self.tree.rows[line.row], self.tree.period(line.row));
         let items = self.tree.items(line.row);
         let has_failed_items = items.iter().any(|item| self.tree.rows[*item].status == StepStatus::Failed);
@@ -239,7 +239,7 @@ impl Drawing<'_> {
     }
 
     /// A line with calls of a durable function. It is a link to the journal.
-    fn calls(&self, line: &Line, lane: usize) -> Markup {
+    fn calls(&self, line: &Line, lane: usize) -> Html {
         let row = &self.tree.rows[line.row];
         let (name, bars) = (&row.calls.lanes[lane].name, Vec::from_iter(&row.calls.lanes[lane].bars));
         let took: i64 = bars.iter().map(|bar| bar.to_ms.unwrap_or(self.tree.end_ms) - bar.from_ms).sum();
@@ -263,14 +263,14 @@ impl Drawing<'_> {
         }
     }
 
-    fn described(&self, one: &Bar) -> Markup {
+    fn described(&self, one: &Bar) -> Html {
         let to_ms = one.to_ms.unwrap_or(self.tree.end_ms);
-        let Some((begin, end)) = self.axis.range(one.from_ms, to_ms) else { return Markup::default() };
+        let Some((begin, end)) = self.axis.range(one.from_ms, to_ms) else { return Html::default() };
         bar(one.kind, begin, end, &format!("{} · {}", span(to_ms - one.from_ms), one.words))
     }
 
     /// All items of a loop, from the first at the top to the last at the bottom. A dot marks the end of a failed item.
-    fn items(&self, line: &Line) -> Markup {
+    fn items(&self, line: &Line) -> Html {
         let items = self.tree.items(line.row);
         let lanes: Vec<_> = items.chunks(items.len().div_ceil(LANES)).collect();
         let (mut paths, mut dots) = (BTreeMap::<Kind, String>::new(), BTreeMap::new());
@@ -337,9 +337,9 @@ impl Drawing<'_> {
 }
 
 /// Work is a high bar, and waiting a low one, so they differ without colours, too.
-fn bar(kind: Kind, begin: f64, end: f64, words: &str) -> Markup {
+fn bar(kind: Kind, begin: f64, end: f64, words: &str) -> Html {
     if !kind.works() && end <= begin {
-        return Markup::default();
+        return Html::default();
     }
     let height = match kind {
         Kind::Inside => 3,

@@ -15,7 +15,7 @@ mod tree;
 mod tries;
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorus_engine::{KindName, StepId};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, HistoryEvent, StepState};
@@ -43,7 +43,7 @@ pub(super) async fn view(
     subject: &Subject<'_>,
     run: &v1::Run,
     definition: Result<&Definition, &Status>,
-) -> Result<Markup, Refusal> {
+) -> Result<Html, Refusal> {
     let mut notes = Vec::from_iter(definition.err().map(|status| format!("The critical path is not known: {}.", status.message())));
     let steps = definition.map(|definition| definition.steps.as_slice()).unwrap_or_default();
     let plan: Plan<'_> = steps.iter().map(|step| (step.step.as_str(), step)).collect();

@@ -10,9 +10,9 @@ use crate::{
 
 pub(crate) fn layout(source: &str, span: Span, text: &str, style: ScalarStyle) -> Layout {
     let quote = match style {
-        ScalarStyle::Plain => 0,
-        ScalarStyle::SingleQuoted | ScalarStyle::DoubleQuoted => 1,
-        ScalarStyle::Literal => return Layout::Block,
+        ScalarStyle::Plain { .. } => 0,
+        ScalarStyle::SingleQuoted { .. } | ScalarStyle::DoubleQuoted { .. } => 1,
+        ScalarStyle::Literal { .. } => return Layout::Block,
         _ => return Layout::Altered,
     };
     let start = span.start + quote;

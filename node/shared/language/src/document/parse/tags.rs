@@ -13,7 +13,7 @@ impl Composer<'_> {
     /// be something other than text.
     pub(super) fn scalar_kind(&mut self, text: &str, style: ScalarStyle, tag: Option<&Tag>, span: Span) -> Literal {
         let Some(tag) = tag else {
-            return if style == ScalarStyle::Plain { crate::document::scalar::resolve(text) } else { Literal::Text };
+            return if style.is_plain() { crate::document::scalar::resolve(text) } else { Literal::Text };
         };
         let resolved = crate::document::scalar::resolve(text);
         let fits = match tag.core_suffix() {

@@ -131,7 +131,7 @@ impl<'a, R: Reader + ?Sized> Scan<'a, R> {
                 }
             }
             if !more || extent.keys_left == 0 {
-                return Ok(Some(last).filter(|_| more));
+                return Ok(more.then_some(last));
             }
             after = Some(last);
         }
