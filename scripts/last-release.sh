@@ -34,7 +34,7 @@ todays() { # todays PATH...: replaces these files and folders of the release
 }
 
 suite_rust() {
-    local tests=$old/client/tests/integration crate file externs=()
+    local tests=$old/client/tests/integration crate file folder externs=()
     left_out "unit tests in Rust" "they are part of the library's sources"
     # Cargo would compile the library again for another folder. So rustc gets the files that cargo has built here.
     scripts/cargo build --workspace --locked --bins --message-format=json-render-diagnostics >"$old/built.json"
@@ -42,12 +42,15 @@ suite_rust() {
         file=$(grep -oE "[^\"]*/lib$crate(-[0-9a-f]+)?\.rlib" "$old/built.json" | tail -n 1) || die "cargo has not built $crate"
         externs+=(--extern "$crate=$file")
     done
+    # Each crate has a folder of its own.
+    while read -r folder; do
+        externs+=(-L "dependency=$folder")
+    done < <(grep -oE '[^"]*\.(rlib|rmeta|so)"' "$old/built.json" | sed 's|/[^/]*$||' | sort -u)
     # The fake node implements each method of its services, and those may have got more.
     todays client/tests/integration/fake.rs
     # The other modules test the command line, with its texts for people.
     printf 'mod %s;\n' client fake near worker >"$tests/library.rs"
-    rustc --test --edition 2024 --cap-lints allow -L "dependency=$CARGO_TARGET_DIR/debug/deps" "${externs[@]}" \
-        -o "$old/library-tests" "$tests/library.rs"
+    rustc --test --edition 2024 --cap-lints allow "${externs[@]}" -o "$old/library-tests" "$tests/library.rs"
     "$old/library-tests" --quiet
 }
 

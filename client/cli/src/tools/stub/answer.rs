@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     fn stub(yaml: &str) -> Stub {
-        Stub::new(serde_saphyr::from_str(&format!("api_version: quorus/v1\nkind: Stub\n{yaml}")).unwrap())
+        Stub::new(crate::base::read::yaml(&format!("api_version: quorus/v1\nkind: Stub\n{yaml}")).unwrap())
     }
 
     fn ask(stub: &Stub, method: &str, path: &str, query: &str) -> (u16, Value) {
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn responses_come_one_after_the_other_for_each_path() {
-        let stub = stub("routes: [{method: POST, path: '/x/{id}', responses: [{status: 503, times: 2}, {body: {ok: true}}]}]");
+        let stub = stub("routes: [{method: POST, path: '/x/{id}', responses: [{status: '503', times: 2}, {body: {ok: true}}]}]");
         let statuses: Vec<_> = (0..4).map(|_| ask(&stub, "POST", "/x/1", "").0).collect();
         assert_eq!(statuses, [503, 503, 200, 200]);
         assert_eq!(ask(&stub, "POST", "/x/2", "").0, 503, "another path begins anew");
