@@ -119,7 +119,9 @@ func Encode(value any) (*quorusv1.Payload, error) {
 	}
 	hasLongNumber := hasDigits(text, 19)
 	var seen findings
-	if facts.hasInterface || hasLongNumber || bytes.Contains(text, []byte(`\ufffd`)) {
+	// encoding/json replaces bytes that are not UTF-8. With GOEXPERIMENT=nojsonv2, it escapes the replacement.
+	isReplaced := bytes.Contains(text, []byte("\ufffd")) || bytes.Contains(text, []byte(`\ufffd`))
+	if facts.hasInterface || hasLongNumber || isReplaced {
 		if err := seen.inspect(pointer.Elem()); err != nil {
 			return nil, err
 		}
