@@ -112,7 +112,7 @@ fn reports_are_for_machines_too() {
     let value: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!((&value["passed"], &value["failed"], &value["broken"]), (&json!(1), &json!(1), &json!(0)));
     let xml = std::fs::read_to_string(folder.path().join("out.xml")).unwrap();
-    assert!(xml.contains(r#"<testsuites name="quorus test" tests="2" failures="1" errors="0">"#), "{xml}");
+    assert!(xml.contains(r#"<testsuites name="quorus test" tests="2" skipped="0" failures="1" errors="0">"#), "{xml}");
     assert!(!xml.contains('\u{1b}'), "no colours in files");
     let (code, stdout, _) = quorus(&["test", ".", "--filter", "all is well"], folder.path());
     assert_eq!(code, 0, "{stdout}");

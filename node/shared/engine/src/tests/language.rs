@@ -264,8 +264,10 @@ fn a_value_larger_than_a_payload_is_refused() {
 fn sources_are_bounded() {
     let code = |source: &str| Expression::compile(source, &OneStep, &Reading::RUN).unwrap_err()[0].code;
     assert_eq!(code(&"1".repeat(5_000)), "expression-too-long");
-    assert_eq!(code(&vec!["1"; 200].join(" + ")), "expression-too-deep");
-    assert_eq!(code(&format!("{}1{}", "(".repeat(500), ")".repeat(500))), "bad-expression");
+    for terms in [90, 200] {
+        assert_eq!(code(&vec!["1"; terms].join(" + ")), "expression-too-deep");
+    }
+    assert_eq!(code(&format!("{}1{}", "(".repeat(500), ")".repeat(500))), "expression-too-deep");
     assert_eq!(code(""), "bad-expression");
     assert!(Expression::compile(&vec!["input.a"; 300].join(" && "), &OneStep, &Reading::RUN).is_ok(), "long conditions are fine");
 }

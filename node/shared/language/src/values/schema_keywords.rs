@@ -151,3 +151,14 @@ fn visit(path: &str, schema: &Value, each: &mut dyn FnMut(&str, &Map<String, Val
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_validator_checks_each_format() {
+        for format in super::FORMATS.split_whitespace() {
+            let validator = jsonschema::options().should_validate_formats(true).build(&serde_json::json!({"format": format})).unwrap();
+            assert!(!validator.is_valid(&"{( \\".into()), "{format}");
+        }
+    }
+}

@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn patterns_of_different_sizes_count_together() {
         let with = |large: usize| {
-            let pattern = |at: usize| if at < large { format!("^.{{1,{}}}$", 100 + at) } else { format!("^[a-z]+{at}$") };
+            let pattern = |at: usize| if at < large { format!("^a.{{1,{}}}z$", 100 + at) } else { format!("^[a-z]+{at}$") };
             let all: Vec<_> = (0..40).map(|at| json!({"pattern": pattern(at)})).collect();
             Schema::compile_within(&json!({"allOf": all}), Age::New, 128).map(drop)
         };
