@@ -95,6 +95,8 @@ suite_typescript() {
 suite_go() {
     left_out "tests in client/go/internal" "no program can import these packages"
     todays scripts/{go,conda}.sh client/go
+    # `go get` changes these files of a module that takes a newer library.
+    todays examples/go-certificates/go.{mod,sum}
     find "$old/client/go" -name '*_test.go' -delete
     rm -r "$old/client/go/e2e"
     git archive "$release" client/go/e2e ':(glob)client/go/*_test.go' | tar -x -C "$old"
