@@ -4,7 +4,11 @@
 //! All effects can also be derived from the stored state, as a new leader does. The leader that
 //! made the decision takes them from the events, which is faster.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorus_engine::{
     AttemptRef, Event, EventKind, Failure, JournalKind, Outcome, OutcomeKind, Payload, Run, RunStatus, RunUid, StepId, StepState,
@@ -116,7 +120,7 @@ impl Effects<'_> {
                         self.arm_run(uid);
                     }
                     if current && matches!(event.kind, EventKind::RunReopened { .. }) {
-                        self.each_queued(|step| self.queue(step));
+                        self.queue_others(events);
                     }
                 }
                 EventKind::RunPaused { .. } | EventKind::AttentionRequested { .. } | EventKind::BudgetExceeded { .. } if current => {
@@ -129,7 +133,7 @@ impl Effects<'_> {
                         }
                     });
                 }
-                EventKind::RunResumed { .. } if current => self.each_queued(|step| self.queue(step)),
+                EventKind::RunResumed { .. } if current => self.queue_others(events),
                 EventKind::RunPaused { .. }
                 | EventKind::AttentionRequested { .. }
                 | EventKind::BudgetExceeded { .. }
@@ -257,6 +261,23 @@ impl Effects<'_> {
         for (step, _) in self.run.open_steps().filter(|(_, state)| state.status == StepStatus::Queued) {
             act(step);
         }
+    }
+
+    /// Queues the steps for which these events have no `StepQueued`. A task that is queued twice takes the turns of two workers, so of
+    /// two workers the same one would get all such tasks.
+    fn queue_others(&self, events: &[Event]) {
+        let with_event: BTreeSet<_> = events
+            .iter()
+            .filter_map(|event| match &event.kind {
+                EventKind::StepQueued { step, .. } => Some(step),
+                _ => None,
+            })
+            .collect();
+        self.each_queued(|step| {
+            if !with_event.contains(step) {
+                self.queue(step);
+            }
+        });
     }
 
     /// Puts a queued step into the dispatcher's queue. A step that is held back enters the queue
