@@ -111,16 +111,12 @@ pub(super) struct Checker<'a> {
     pub(super) part: Option<(Vec<Segment>, bool)>,
 }
 
-pub(super) fn too_deep() -> String {
-    format!("the expression nests more than {DEPTH_MAX} levels deep")
-}
-
 impl Checker<'_> {
     pub(super) fn rewrite(&mut self, node: IdedExpr, depth: usize) -> IdedExpr {
         let id = node.id;
         if depth > DEPTH_MAX {
             if self.flaws.iter().all(|flaw| flaw.code != "expression-too-deep") {
-                self.flaw(id, "expression-too-deep", too_deep(), None);
+                self.flaw(id, "expression-too-deep", format!("the expression nests more than {DEPTH_MAX} levels deep"), None);
             }
             return IdedExpr { id, expr: Expr::Literal(LiteralValue::Null) };
         }

@@ -403,9 +403,6 @@ fn parse_flaw(source: &str, error: &cel::ParseError) -> Flaw {
         .min(source.len());
     let column = usize::try_from(column).unwrap_or(1).saturating_sub(1);
     let offset = source[start..].char_indices().nth(column).map_or(source.len(), |(at, _)| start + at);
-    if error.msg.contains("Recursion limit") {
-        return Flaw { offset: Some(offset), code: "expression-too-deep", message: super::check::too_deep(), hint: None, warning: false };
-    }
     let hint = super::hints::of_syntax(source, offset);
     // The parser's message ends with a list of all tokens that could follow, which is dropped.
     let message = error.msg.split(" expecting ").next().unwrap_or_default();

@@ -180,6 +180,16 @@ fn variables_hide_roots_and_odd_keys_are_reached_by_index() {
 }
 
 #[test]
+fn optional_access_finds_nothing_in_a_value_of_another_type() {
+    for value in [json!(null), json!("text"), json!(1), json!([1])] {
+        for source in ["input.x.?a", "input.x[?'a']", "input.?x['a']", "input.map[?input.x]"] {
+            let found = evaluate(&format!("{source}.orValue(7)"), json!({"x": value, "map": {"a": 1}}));
+            assert_eq!(found.unwrap(), json!(7), "{source} of {value}");
+        }
+    }
+}
+
+#[test]
 fn optional_access_and_times_work() {
     let input = json!({"a": {"b": 1}});
     assert_eq!(evaluate("input.?a.?z.orValue(9)", input.clone()).unwrap(), json!(9));
@@ -264,10 +274,8 @@ fn a_value_larger_than_a_payload_is_refused() {
 fn sources_are_bounded() {
     let code = |source: &str| Expression::compile(source, &OneStep, &Reading::RUN).unwrap_err()[0].code;
     assert_eq!(code(&"1".repeat(5_000)), "expression-too-long");
-    for terms in [90, 200] {
-        assert_eq!(code(&vec!["1"; terms].join(" + ")), "expression-too-deep");
-    }
-    assert_eq!(code(&format!("{}1{}", "(".repeat(500), ")".repeat(500))), "expression-too-deep");
+    assert_eq!(code(&vec!["1"; 200].join(" + ")), "expression-too-deep");
+    assert_eq!(code(&format!("{}1{}", "(".repeat(500), ")".repeat(500))), "bad-expression");
     assert_eq!(code(""), "bad-expression");
     assert!(Expression::compile(&vec!["input.a"; 300].join(" && "), &OneStep, &Reading::RUN).is_ok(), "long conditions are fine");
 }

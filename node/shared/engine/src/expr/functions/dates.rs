@@ -27,7 +27,7 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
         ("parseTime", STRING_TYPE, vec![STRING_TYPE], parse_time),
     ];
     for (name, target, args, function) in functions {
-        let with_zone: Vec<_> = args.iter().map(|kind| kind.to_owned()).chain([STRING_TYPE]).collect();
+        let with_zone = args.iter().map(|kind| kind.to_owned()).chain([STRING_TYPE]).collect();
         env.add_member_overload(name, "with zone", target.to_owned(), with_zone, function)?;
         env.add_member_overload(name, "without zone", target, args, function)?;
     }
