@@ -4,7 +4,9 @@ use std::{
     fs::{File, OpenOptions},
     io::Write as _,
     net::SocketAddr,
+    path::PathBuf,
     process::{ExitStatus, Stdio},
+    sync::LazyLock,
 };
 
 use anyhow::Context as _;
@@ -49,7 +51,9 @@ pub(super) fn start(
     stop: &Stop,
     exits: &mpsc::UnboundedSender<Exited>,
 ) -> anyhow::Result<u32> {
-    let program = std::env::current_exe().context("finding the program of this process")?;
+    // After an upgrade has replaced the file, Linux no longer tells its path.
+    static PROGRAM: LazyLock<std::io::Result<PathBuf>> = LazyLock::new(std::env::current_exe);
+    let program = PROGRAM.as_ref().context("finding the program of this process")?;
     let mut command = Command::new(program);
     command
         .arg("serve")

@@ -88,3 +88,23 @@ fn a_cluster_that_others_can_reach_warns_that_it_has_no_encryption() {
     send(&child, libc::SIGINT);
     assert!(child.wait().unwrap().success());
 }
+
+#[test]
+fn a_node_starts_again_after_its_program_was_replaced() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = folder.path().join("quorusd");
+    let install = || std::fs::hard_link(env!("CARGO_BIN_EXE_quorusd"), &program).unwrap();
+    install();
+    let mut command = Command::new(&program);
+    command.args(dev(reserved_port(), reserved_port()).get_args()).args(["--restart", "--data"]).arg(folder.path().join("data"));
+    let mut child = command.env_remove("QUORUS_CONFIG").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    banner(&mut child);
+    std::fs::remove_file(&program).unwrap();
+    install();
+    let layout: serde_json::Value = serde_json::from_slice(&std::fs::read(folder.path().join("data/dev.json")).unwrap()).unwrap();
+    assert!(Command::new("kill").args(["-9", &layout["nodes"][0]["pid"].to_string()]).status().unwrap().success());
+    let mut told = BufReader::new(child.stderr.take().unwrap()).lines();
+    assert!(told.any(|line| line.unwrap().contains("starts again (pid")));
+    send(&child, libc::SIGINT);
+    assert!(child.wait().unwrap().success());
+}
