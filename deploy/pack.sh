@@ -106,7 +106,8 @@ pack_deb() {
 
     # dpkg-shlibdeps runs only beside this file.
     install -D /dev/null "$work/debian/control"
-    libraries=$(cd "$work" && dpkg-shlibdeps -O "$folder"/usr/bin/*)
+    # A compiler that is not Debian's may have put its own libraries before those of the system.
+    libraries=$(cd "$work" && dpkg-shlibdeps -l"/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)" -O "$folder"/usr/bin/*)
     control=$(<"$sources/deb/DEBIAN/control")
     control=${control//@VERSION@/"$version"}
     control=${control/@ARCHITECTURE@/"$(dpkg --print-architecture)"}
