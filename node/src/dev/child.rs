@@ -51,7 +51,7 @@ pub(super) fn start(
     stop: &Stop,
     exits: &mpsc::UnboundedSender<Exited>,
 ) -> anyhow::Result<u32> {
-    // After an upgrade has replaced the file, Linux no longer tells its path.
+    // The path is read once. If the file is replaced later, `current_exe` returns a path that does not exist.
     static PROGRAM: LazyLock<std::io::Result<PathBuf>> = LazyLock::new(std::env::current_exe);
     let program = PROGRAM.as_ref().context("finding the program of this process")?;
     let mut command = Command::new(program);
