@@ -11,6 +11,8 @@ use std::{
     path::Path,
 };
 
+use granit_parser::{Event, Parser};
+
 use super::failure::Failure;
 
 /// Reads a file as text.
@@ -20,9 +22,25 @@ pub(crate) fn file(path: &Path) -> Result<String, Failure> {
     text(bytes, &format!("`{name}`"))
 }
 
-/// Reads YAML in which a number or a boolean may have quotes.
+/// Reads YAML in which a number or a boolean may have quotes. `!str` makes a value a text, and an unknown tag is an error.
 pub(crate) fn yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
-    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
+    let options = serde_saphyr::options! { coerce_quoted_scalars: true, tag_policy: serde_saphyr::TagPolicy::RejectUnsupported };
+    serde_saphyr::from_str_with_options(&with_standard_text_tags(text), options)
+}
+
+/// Replaces each tag `!str` by YAML's own `!`. Spaces keep the places of all values, which messages show.
+fn with_standard_text_tags(text: &str) -> String {
+    let mut standard = text.to_owned();
+    let events = Parser::new_from_str_with_options(text, granit_parser::options! { emit_comments: false });
+    for (event, span) in events.map_while(Result::ok) {
+        if let Event::Scalar { tag: Some(tag), .. } = event
+            && tag.original() == "!str"
+            && let Some(start) = span.tag_start.and_then(|marker| marker.byte_offset())
+        {
+            standard.replace_range(start..start + "!str".len(), "!   ");
+        }
+    }
+    standard
 }
 
 /// Says what is wrong with a file in YAML. The library's own `Display` gives advice for programs in Rust.
@@ -114,6 +132,18 @@ mod tests {
 
     fn units(text: &str, bytes: impl Fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn a_tag_makes_a_text_or_is_refused() {
+        let read = yaml::<serde_json::Value>;
+        let written = "ü: [!str 1, &a !str true, *a, !!str 2, ! 3, '!str 4', 5] # !str\nb: |\n  !str 6\nc: !str\n";
+        let expected = serde_json::json!({"ü": ["1", "true", "true", "2", "3", "!str 4", 5], "b": "!str 6\n", "c": ""});
+        assert_eq!(read(written).unwrap(), expected);
+        for tag in ["!int", "!string", "!Ref"] {
+            let mistake = yaml_mistake(read(&format!("a: {tag} '1'")).unwrap_err().without_snippet());
+            assert!(mistake.contains(&format!("unsupported tag `{tag}`")), "{mistake}");
+        }
     }
 
     #[test]
