@@ -3,6 +3,7 @@
 //! | function | for |
 //! |---|---|
 //! | [`combine`] | the template of a worker and the profiles of a step |
+//! | [`require_placement`] | a template whose machines no profile may change |
 //! | [`merge()`] | adding settings to a pod or a container |
 //! | [`patch()`] | a strategic merge patch, such as Argo's `podSpecPatch` |
 //! | [`quantity()`] | comparing amounts of CPU and memory |
@@ -18,7 +19,7 @@ use serde_json::Value;
 
 pub use merge::merge;
 pub use patch::patch;
-pub use placement::Conflict;
+pub use placement::{Conflict, require_placement};
 pub use quantity::quantity;
 
 /// The pod that a template and profiles describe together. Each of them is a part of a Pod, with `metadata` and `spec`.

@@ -14,6 +14,8 @@ const TERMS: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnored
 /// The lists of a term.
 const LABELS: &str = "matchExpressions";
 const FIELDS: &str = "matchFields";
+/// The field with the name of a machine.
+const NAME: &str = "metadata.name";
 /// Each profile can multiply the number of terms.
 const TERMS_MAX: usize = 256;
 
@@ -51,7 +53,7 @@ pub(crate) fn restrict(pod: &mut Value, template: &Value, profiles: &[&Value]) -
     }
     let of_profiles = profiles.iter().try_fold(Vec::new(), |all, profile| product(&all, terms(profile), either_value))?;
     let all = product(terms(template), &of_profiles, |first, second| vec![both(first, second)])?;
-    let unmet: Option<Vec<_>> = all.iter().map(|term| unmet_key(term, &pod["spec"]["nodeSelector"])).collect();
+    let unmet: Option<Vec<_>> = all.iter().map(|term| unmet_key(term, &pod["spec"])).collect();
     if let Some(key) = unmet.into_iter().flatten().next() {
         return Err(Conflict::NoMachine(key));
     }
@@ -59,6 +61,31 @@ pub(crate) fn restrict(pod: &mut Value, template: &Value, profiles: &[&Value]) -
         *joined = all;
     }
     Ok(())
+}
+
+/// Adds the `nodeSelector` and the `nodeName` of a template to its node affinity, so that no profile can replace them.
+pub fn require_placement(template: &mut Value) {
+    let only = |key: &str, value: &Value| json!({"key": key, "operator": "In", "values": [value]});
+    let spec = &template["spec"];
+    let labels = spec["nodeSelector"].as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    let labels: Vec<_> = labels.map(|(key, value)| only(key, value)).collect();
+    let name = Some(&spec["nodeName"]).filter(|name| name.as_str().is_some_and(|name| !name.is_empty()));
+    let fields = Vec::from_iter(name.map(|name| only(NAME, name)));
+    let required: Value = [(LABELS, labels), (FIELDS, fields)].into_iter().filter(|(_, all)| !all.is_empty()).collect();
+    if requirements(&required).next().is_none() {
+        return;
+    }
+    if let Some(Value::Array(terms)) = template.pointer_mut(TERMS)
+        && !terms.is_empty()
+    {
+        terms.iter_mut().for_each(|term| *term = both(term, &required));
+    } else {
+        merge(template, requiring(json!([required])));
+    }
+}
+
+fn requiring(terms: Value) -> Value {
+    json!({"spec": {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}})
 }
 
 fn items(list: &Value) -> &[Value] {
@@ -129,11 +156,16 @@ fn with(term: &Value, other: &Value, is_wanted: impl Fn(&str, &Value) -> bool) -
     term
 }
 
-/// A key for which the term and the `nodeSelector` leave no value. Kubernetes finds the other contradictions, but only lets the pod wait.
-fn unmet_key(term: &Value, selector: &Value) -> Option<String> {
+/// A key for which the term, the `nodeSelector` and the `nodeName` leave no value. Kubernetes finds the other contradictions, but only lets
+/// the pod wait.
+fn unmet_key(term: &Value, spec: &Value) -> Option<String> {
     requirements(term).find_map(|(list, requirement)| {
         let key = requirement["key"].as_str()?;
-        let values = match selector.get(key).filter(|value| list == LABELS && !value.is_null()) {
+        let chosen = match list {
+            LABELS => spec["nodeSelector"].get(key),
+            _ => spec.get("nodeName").filter(|name| key == NAME && *name != ""),
+        };
+        let values = match chosen.filter(|value| !value.is_null()) {
             Some(value) => std::slice::from_ref(value),
             None => Some(items(&requirement["values"])).filter(|values| requirement["operator"] == "In" && !values.is_empty())?,
         };
@@ -152,10 +184,6 @@ fn unmet_key(term: &Value, selector: &Value) -> Option<String> {
 mod tests {
     use super::*;
     use crate::combine;
-
-    fn requiring(terms: Value) -> Value {
-        json!({"spec": {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}})
-    }
 
     /// A pod with terms that are written like `zone=a,b kind!=spot | zone=c`.
     fn pod(written: &str) -> Value {
@@ -230,6 +258,28 @@ mod tests {
         assert_eq!(combine(&a, &[&b]), Ok(b.clone()));
         assert_eq!(combine(&a, &[&pod("zone=b")]), Err(Conflict::NoMachine("zone".to_owned())));
         assert_eq!(combine(&pod("zone!=b"), &[&b]), Err(Conflict::NoMachine("zone".to_owned())));
+    }
+
+    #[test]
+    fn no_profile_replaces_a_required_selector_or_name() {
+        let placed = |spec: Value| json!({"spec": spec});
+        let strict = |mut template: Value| {
+            require_placement(&mut template);
+            template
+        };
+        let a = strict(placed(json!({"nodeSelector": {"zone": "a", "unset": null}})));
+        assert_eq!(terms(&a), terms(&pod("zone=a")));
+        assert_eq!(combine(&a, &[&placed(json!({"nodeSelector": {"zone": "b"}}))]), Err(Conflict::NoMachine("zone".to_owned())));
+        assert!(combine(&a, &[&placed(json!({"nodeSelector": {"zone": "a", "kind": "own"}}))]).is_ok());
+
+        let named = strict(placed(json!({"nodeName": "a"})));
+        assert_eq!(combine(&named, &[&placed(json!({"nodeName": "b"}))]), Err(Conflict::NoMachine(NAME.to_owned())));
+        assert!(combine(&named, &[&pod("zone=a")]).is_ok());
+
+        let mut either = pod("kind=own | kind=spot");
+        merge(&mut either, placed(json!({"nodeSelector": {"zone": "a"}})));
+        assert_eq!(terms(&strict(either)), terms(&pod("kind=own zone=a | kind=spot zone=a")));
+        assert_eq!(strict(Value::Null), Value::Null);
     }
 
     #[test]

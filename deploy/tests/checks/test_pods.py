@@ -226,6 +226,21 @@ def test_profiles_loosen_neither_each_other_nor_the_template(cluster, pods, far,
     until("nothing is left", lambda: not pods.all())
 
 
+def test_with_strict_placement_no_profile_replaces_the_selector_of_the_template(cluster, pods, far, tmp_path):
+    cluster.serve()
+    host = "kubernetes.io/hostname"
+    specs = {"far": {"nodeSelector": {host: far}}, "linux": {"nodeSelector": {"kubernetes.io/os": "linux"}}}
+    template = {"spec": {"nodeSelector": {host: "sandbox"}, "tolerations": [{"key": far, "operator": "Exists"}]}}
+    (tmp_path / "template.json").write_text(json.dumps(template))
+    written = {name: {"namespaces": ["*"], "pod": {"spec": spec}} for name, spec in specs.items()}
+    pods.worker("--template", tmp_path / "template.json", "--strict-placement", *profiles(tmp_path, **written))
+    for name in ["far", "linux"]:
+        cluster.start(name, {"command": ["true"], "profiles": [name]})
+    assert cluster.failure("far")["type"] == "ProfileNotAllowed"
+    cluster.end("linux", "succeeded")
+    until("nothing is left", lambda: not pods.all())
+
+
 def test_a_profile_can_have_privileges_an_octal_mode_and_a_smaller_limit(cluster, pods, tmp_path):
     cluster.serve()
     create(pods.namespace, "Secret", "key", stringData={"key": "a"})

@@ -92,6 +92,9 @@ pub(crate) struct PodArgs {
     /// A Pod with what all pods get: volumes, service account, node selector, privileges
     #[arg(long, value_name = "FILE")]
     template: Option<PathBuf>,
+    /// Let no profile replace the node selector or the node name of the template
+    #[arg(long, requires = "template")]
+    strict_placement: bool,
     /// An image with this version of `quorus`, with which pods copy their files and read their results
     #[arg(long, value_name = "IMAGE")]
     files_image: Option<String>,
@@ -156,10 +159,13 @@ pub(super) async fn run_pods(args: PodArgs, globals: &Globals, signals: Signals)
     if args.orphan_timeout < ORPHAN_TIMEOUT_MIN {
         return Err(Failure::usage(format!("--orphan-timeout must be at least {}s", ORPHAN_TIMEOUT_MIN.as_secs())));
     }
-    let template = match &args.template {
+    let mut template = match &args.template {
         Some(path) => read::file(path)?.parse().map_err(|why: String| Failure::usage(format!("{}: {why}", path.display())))?,
         None => PodTemplate::default(),
     };
+    if args.strict_placement {
+        template.require_placement();
+    }
     let mut extras = args.both.extras()?;
     if let Some(volumes) = &mut extras.volumes {
         (volumes.size, volumes.class, volumes.is_shared) = (args.volume_size, args.volume_class, args.shared_volumes);

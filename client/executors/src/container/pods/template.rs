@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorus_pods::{Conflict, combine, quantity};
+use quorus_pods::{Conflict, combine, quantity, require_placement};
 use serde_json::Value;
 
 use super::super::job::{Amounts, Job};
@@ -57,6 +57,11 @@ impl PodTemplate {
             }
         }
         Ok(Self(pod))
+    }
+
+    /// Lets no profile replace the `nodeSelector` or the `nodeName` of this template.
+    pub fn require_placement(&mut self) {
+        require_placement(&mut self.0);
     }
 
     pub(in super::super) fn value(&self) -> &Value {
