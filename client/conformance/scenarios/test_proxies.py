@@ -124,7 +124,8 @@ def start_cluster(stack, folder, secure):
 
 
 @pytest.fixture
-def stack():
+def stack(tmp_path):
+    """Needs `tmp_path`, so that pytest removes that folder only after the processes have ended."""
     with contextlib.ExitStack() as processes:
         yield processes
 
@@ -139,7 +140,9 @@ def cluster(tmp_path_factory):
 def long_waits(request, tmp_path_factory):
     """All clients wait for a long step behind all proxies at the same time. Has the clients of each setup."""
     folder, libraries = tmp_path_factory.mktemp("proxies"), chosen_libraries(request.config)
-    checked(run([program("mvn"), "--quiet", "--file", str(ROOT / "examples/java/pom.xml"), "package"], {}))
+    # The first build downloads Maven's plugins, which can take longer than `run` waits.
+    build = [program("mvn"), "--quiet", "--file", str(ROOT / "examples/java/pom.xml"), "package"]
+    subprocess.run(build, check=True, timeout=900)
     with contextlib.ExitStack() as processes:
         clusters = {secure: start_cluster(processes, folder / f"secure-{secure}", secure) for secure in (False, True)}
         keys = {False: {}, True: {"QUORUS_KEY": clusters[True].key("crew", "--queue=chaos")}}
