@@ -92,7 +92,7 @@ test-libraries: setup ## The long checks of the libraries and the HTTP API: defa
 	@scripts/typescript.sh test-install
 	@scripts/go.sh install
 	@scripts/go.sh test-install
-	@tools=$$(scripts/needs.sh proxies) && PATH=$$PATH:$$tools scripts/conformance.sh pytest --quiet --long
+	@tools=$$(scripts/needs.sh proxies) && java=$$(scripts/runtime.sh java) && PATH=$$java:$$tools scripts/conformance.sh pytest --quiet --long
 	@scripts/schemathesis.sh
 	@node/tests/openapi/generated.sh
 	@scripts/gameday.sh libraries

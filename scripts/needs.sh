@@ -102,7 +102,7 @@ proxies() {
     { PATH=$PATH:/usr/sbin has nginx && [[ -f /usr/lib/nginx/modules/ngx_stream_module.so ]]; } || packages+=(nginx-light libnginx-mod-stream)
     PATH=$PATH:/usr/sbin has haproxy || packages+=(haproxy)
     has openssl || packages+=(openssl)
-    has mvn javac || packages+=(maven default-jdk-headless)
+    has mvn || packages+=(maven)
     install_packages ${packages[@]+"${packages[@]}"} >&2
     if has grpcurl; then dirname "$(command -v grpcurl)"; else scripts/conda.sh grpcurl grpcurl grpcurl; fi
 }

@@ -37,14 +37,14 @@ public final class StartAndWatch {
   private int current;
   private Instant answeredAt = Instant.now();
 
-  public static void main(String[] arguments) throws IOException, InterruptedException {
+  static void main(String[] arguments) throws IOException, InterruptedException {
     if (arguments.length != 3) {
       System.err.println("usage: java -jar start-and-watch.jar WORKFLOW RUN_ID INPUT_JSON");
       System.exit(2);
     }
     var client = new StartAndWatch(System.getenv().getOrDefault("QUORUS_ENDPOINTS", "127.0.0.1:7401"));
     Run ended = client.watch(client.start(arguments[0], arguments[1], arguments[2]));
-    System.out.println(ended.getStatus());
+    IO.println(ended.getStatus());
     System.exit(ended.getStatus() == RunStatus.RUN_STATUS_SUCCEEDED ? 0 : 3);
   }
 
@@ -77,7 +77,7 @@ public final class StartAndWatch {
         var part = parts.next();
         answeredAt = Instant.now();
         for (var event : part.getEventsList()) {
-          System.out.println(event.getSequence() + " " + event.getType() + " " + event.getStep());
+          IO.println(event.getSequence() + " " + event.getType() + " " + event.getStep());
           request.setFromSequence(event.getSequence() + 1);
         }
         if (ENDED.contains(part.getRun().getStatus())) {
