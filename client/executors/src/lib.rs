@@ -5,6 +5,7 @@
 //! - [`replay`](mod@replay) waits as long as a recorded program ran, for `quorus worker replay`.
 //! - [`library`] does the work of some shipped templates, as a command of their steps.
 //! - [`files`] pass between steps through a folder or an S3 storage.
+//! - [`yaml`] is for the readers of templates and profiles, and for those of the command line.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -22,6 +23,7 @@ mod results;
 mod scratch;
 mod script;
 mod usage;
+pub mod yaml;
 
 pub use exec::{Exec, exec};
 pub use replay::replay;

@@ -11,7 +11,7 @@ use std::{
     path::Path,
 };
 
-use granit_parser::{Event, Parser};
+use quorus_executors::yaml::with_standard_tags;
 
 use super::failure::Failure;
 
@@ -22,25 +22,9 @@ pub(crate) fn file(path: &Path) -> Result<String, Failure> {
     text(bytes, &format!("`{name}`"))
 }
 
-/// Reads YAML in which a number or a boolean may have quotes. `!str` makes a value a text, and an unknown tag is an error.
+/// Reads YAML in which a number or a boolean may have quotes, and a tag such as `!!str` may have a single `!`.
 pub(crate) fn yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
-    let options = serde_saphyr::options! { coerce_quoted_scalars: true, tag_policy: serde_saphyr::TagPolicy::RejectUnsupported };
-    serde_saphyr::from_str_with_options(&with_standard_text_tags(text), options)
-}
-
-/// Replaces each tag `!str` by YAML's own `!`. Spaces keep the places of all values, which messages show.
-fn with_standard_text_tags(text: &str) -> String {
-    let mut standard = text.to_owned();
-    let events = Parser::new_from_str_with_options(text, granit_parser::options! { emit_comments: false });
-    for (event, span) in events.map_while(Result::ok) {
-        if let Event::Scalar { tag: Some(tag), .. } = event
-            && tag.original() == "!str"
-            && let Some(start) = span.tag_start.and_then(|marker| marker.byte_offset())
-        {
-            standard.replace_range(start..start + "!str".len(), "!   ");
-        }
-    }
-    standard
+    serde_saphyr::from_str_with_options(&with_standard_tags(text), serde_saphyr::options! { coerce_quoted_scalars: true })
 }
 
 /// Says what is wrong with a file in YAML. The library's own `Display` gives advice for programs in Rust.
@@ -135,15 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_makes_a_text_or_is_refused() {
-        let read = yaml::<serde_json::Value>;
-        let written = "ü: [!str 1, &a !str true, *a, !!str 2, ! 3, '!str 4', 5] # !str\nb: |\n  !str 6\nc: !str\n";
-        let expected = serde_json::json!({"ü": ["1", "true", "true", "2", "3", "!str 4", 5], "b": "!str 6\n", "c": ""});
-        assert_eq!(read(written).unwrap(), expected);
-        for tag in ["!int", "!string", "!Ref"] {
-            let mistake = yaml_mistake(read(&format!("a: {tag} '1'")).unwrap_err().without_snippet());
-            assert!(mistake.contains(&format!("unsupported tag `{tag}`")), "{mistake}");
-        }
+    fn a_tag_with_a_single_mark_gives_its_type() {
+        let written = "a: !seq [!str 1, !int '2', !float '0.5', !bool 'true', !null '', !other 3]\nb: !map {c: !str }\n";
+        let expected = serde_json::json!({"a": ["1", 2, 0.5, true, null, 3], "b": {"c": ""}});
+        assert_eq!(yaml::<serde_json::Value>(written).unwrap(), expected);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorus_engine::{Plan, Policies, Timestamp};
+use quorus_executors::yaml::with_standard_tags;
 use quorus_language::{Diagnostic, Loaded, render_all};
 use quorus_sdk::v1::Problem;
 use serde_json::Value;
@@ -125,7 +126,8 @@ impl Suite {
     }
 
     fn try_play(path: &Path, name: &str, filter: Option<&str>) -> Result<Vec<TestResult>, String> {
-        let text = read::file(path).map_err(|failure| failure.text() + "\n")?;
+        // The places of values refer to the text with standard tags, so messages show that text.
+        let text = with_standard_tags(&read::file(path).map_err(|failure| failure.text() + "\n")?);
         let text = Text { name, text: &text };
         let file = parse(&text)?;
         let folder = path.parent().unwrap_or(Path::new(""));

@@ -6,6 +6,7 @@ use quorus_pods::{Conflict, combine, quantity, require_placement};
 use serde_json::Value;
 
 use super::super::job::{Amounts, Job};
+use crate::yaml::with_standard_tags;
 
 /// The container that runs the command of a step.
 pub(super) const STEP: &str = "step";
@@ -28,7 +29,8 @@ impl FromStr for PodTemplate {
 
 /// Reads a number such as `0400` as octal, as kubectl does.
 pub(in super::super) fn read_yaml(text: &str) -> Result<Value, String> {
-    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { legacy_octal_numbers: true }).map_err(|error| error.to_string())
+    let options = serde_saphyr::options! { legacy_octal_numbers: true };
+    serde_saphyr::from_str_with_options(&with_standard_tags(text), options).map_err(|error| error.to_string())
 }
 
 impl PodTemplate {
@@ -113,6 +115,12 @@ impl PodTemplate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tag_makes_a_label_a_text() {
+        let template: PodTemplate = "metadata: {labels: {a: !str 1, b: !!str true}}".parse().unwrap();
+        assert_eq!(template.value()["metadata"]["labels"], serde_json::json!({"a": "1", "b": "true"}));
+    }
 
     #[test]
     fn a_wrong_template_for_pods_is_explained() {
