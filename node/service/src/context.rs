@@ -254,7 +254,7 @@ impl ServiceContext {
             .holder_of(shard)
             .filter(|_| !request_context.forwarded && !request_context.relayed)
             .ok_or_else(|| errors::no_leader(shard))?;
-        Ok((node, self.peers.channel(node).map_err(|error| errors::internal(&error))?))
+        Ok((node, self.peers.channel(node).map_err(errors::no_address)?))
     }
 
     /// Lets the answer to a request name the node that leads the shard of the run, so that the client

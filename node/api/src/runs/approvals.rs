@@ -95,7 +95,7 @@ async fn gather(
             }
             let page_size = u32::try_from(left).unwrap_or(u32::MAX);
             let part = v1::ListApprovalsRequest { page_size, page_token: cursor.to_token(), ..message.clone() };
-            let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let channel = context.peers.channel(node).map_err(errors::no_address)?;
             let answer = other_nodes::lifecycle(channel).list_approvals(Spread::forward(request_context, &shards, part)).await;
             let answer = answer.map_err(errors::of_other_node)?.into_inner();
             approvals.extend(answer.approvals);

@@ -77,7 +77,7 @@ async fn gather(
                     part
                 }
                 Some(node) => {
-                    let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+                    let channel = context.peers.channel(node).map_err(errors::no_address)?;
                     let page_token = place.as_ref().map(|place| token(shard, place)).unwrap_or_default();
                     let page_size = u32::try_from(left).unwrap_or(u32::MAX);
                     let forwarded = v1::ListDeadLettersRequest { page_token, page_size, ..message.clone() };

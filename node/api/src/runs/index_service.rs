@@ -135,7 +135,7 @@ impl Api {
                 counted.more = true;
                 break;
             }
-            let channel = self.context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let channel = self.context.peers.channel(node).map_err(errors::no_address)?;
             let forwarded = Spread::forward(request_context, &shards, v1::CountRunsRequest { max, ..message.clone() });
             let answer = client(channel).count_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
             for part in answer.by_status {

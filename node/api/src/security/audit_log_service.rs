@@ -84,7 +84,7 @@ impl AuditLogService for Api {
             if self.context.liveness.silent_since(node).is_some() {
                 return Err(silent());
             }
-            let channel = self.context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let channel = self.context.peers.channel(node).map_err(errors::no_address)?;
             let mut there = client(channel);
             let answer = tokio::time::timeout(READS_WITHIN, there.read_audit_lines(request_context.forward(message)));
             return match answer.await {

@@ -255,7 +255,7 @@ impl PermitPort {
                 here(self)
             }
             Some(node) => {
-                let channel = self.inner.peers.channel(node).map_err(|error| errors::internal(&error))?;
+                let channel = self.inner.peers.channel(node).map_err(errors::no_address)?;
                 // A limit can have many keys, which make a long answer.
                 let client = PermitServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
                 Ok(there(client).await.map_err(errors::of_other_node)?.into_inner())

@@ -191,7 +191,10 @@ impl<'a> Tries<'a> {
         self.hold_permit()?;
         match NextHop::of(self.leader, self.route.me, self.request_context.forwarded) {
             NextHop::Leader(node) if self.route.peers.is_cut_off(node) => Err(self.maybe_executed.record(errors::cut_off(node))),
-            NextHop::Leader(node) => Ok(Some((node, self.route.peers.channel(node).map_err(|error| errors::internal(&error))?))),
+            NextHop::Leader(node) => match self.route.peers.channel(node) {
+                Ok(channel) => Ok(Some((node, channel))),
+                Err(missing) => Err(self.maybe_executed.record(errors::no_address(missing))),
+            },
             NextHop::Sender => Err(self.maybe_executed.record(errors::no_leader(self.route.group.id()))),
             NextHop::Wait => Ok(None),
         }
@@ -369,6 +372,13 @@ mod tests {
         assert!(!may_repeat(&errors::outcome_unknown(), false));
         assert!(may_repeat(&errors::outcome_unknown(), true));
         assert!(!may_repeat(&errors::run_not_found("n", "r"), true));
+    }
+
+    #[test]
+    fn a_leader_with_an_unknown_address_is_no_fault_of_the_node() {
+        let refusal = errors::no_address(quorus_raft::NoAddress { node: 7 });
+        assert_eq!((refusal.code(), errors::reason_of(&refusal).as_deref()), (tonic::Code::Unavailable, Some(reason::NO_LEADER)));
+        assert!(may_repeat(&refusal, false), "it was not sent");
     }
 
     #[test]

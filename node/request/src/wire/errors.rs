@@ -4,6 +4,7 @@
 use std::{error::Error as _, time::Duration};
 
 use quorus_proto::v1;
+use quorus_raft::NoAddress;
 pub use quorus_rules::violation;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
@@ -312,6 +313,13 @@ pub fn behind() -> Status {
 /// Builds the error for a request whose leader is alive, but can't be called from this node.
 pub fn cut_off(leader: u64) -> Status {
     let message = format!("this node can't reach node {leader}, which leads; ask another node, and check the network between the two");
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
+/// Builds the error for a request to a node without a known address. A new node can lead before this one has learned its address from
+/// group 0.
+pub fn no_address(missing: NoAddress) -> Status {
+    let message = format!("{missing}; if that node has just joined, try again, or ask another node");
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 

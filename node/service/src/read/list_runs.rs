@@ -110,7 +110,7 @@ impl Page {
         context.check_still_here(&here, request_context)?;
         let mut asked = Vec::new();
         for (node, shards) in elsewhere {
-            let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let channel = context.peers.channel(node).map_err(errors::no_address)?;
             let forwarded = Spread::forward(request_context, &shards, message.clone());
             asked.push(async move { other_nodes::runs(channel).list_runs(forwarded).await });
         }

@@ -24,7 +24,7 @@ pub async fn list(context: &ServiceContext, request_context: &RequestContext) ->
     context.check_still_here(&here, request_context)?;
     let mut asked = Vec::new();
     for (node, shards) in elsewhere {
-        let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+        let channel = context.peers.channel(node).map_err(errors::no_address)?;
         let forwarded = Spread::forward(request_context, &shards, v1::ListNamespacesRequest {});
         asked.push(async move { IndexServiceClient::new(channel).list_namespaces(forwarded).await });
     }
