@@ -230,14 +230,17 @@ def test_with_strict_placement_no_profile_replaces_the_selector_of_the_template(
     cluster.serve()
     host = "kubernetes.io/hostname"
     specs = {"far": {"nodeSelector": {host: far}}, "linux": {"nodeSelector": {"kubernetes.io/os": "linux"}}}
+    specs |= {"named-far": {"nodeName": far}, "named-near": {"nodeName": "sandbox"}}
     template = {"spec": {"nodeSelector": {host: "sandbox"}, "tolerations": [{"key": far, "operator": "Exists"}]}}
     (tmp_path / "template.json").write_text(json.dumps(template))
     written = {name: {"namespaces": ["*"], "pod": {"spec": spec}} for name, spec in specs.items()}
     pods.worker("--template", tmp_path / "template.json", "--strict-placement", *profiles(tmp_path, **written))
-    for name in ["far", "linux"]:
+    for name in specs:
         cluster.start(name, {"command": ["true"], "profiles": [name]})
     assert cluster.failure("far")["type"] == "ProfileNotAllowed"
-    cluster.end("linux", "succeeded")
+    assert "NodeAffinity" in cluster.failure("named-far")["message"]
+    for name in ["linux", "named-near"]:
+        cluster.end(name, "succeeded")
     until("nothing is left", lambda: not pods.all())
 
 
