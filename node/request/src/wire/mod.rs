@@ -13,6 +13,7 @@ pub mod from_proto;
 pub mod history_event;
 pub mod journal;
 pub mod limits;
+pub mod reason;
 mod request_context;
 pub mod room;
 mod same_name;
