@@ -141,6 +141,16 @@ fn mistakes_in_test_files_are_shown_with_their_place() {
 }
 
 #[test]
+fn an_ignored_tag_in_a_test_file_gives_a_warning() {
+    let tests = "api_version: quorus/v1\nkind: WorkflowTest\ntests:\n  - name: !Ref a\n  - name: !str 2\n";
+    let workflow = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: w}\nspec: {steps: [{id: a, wait: {for: 1s}}]}\n";
+    let folder = folder(&[("workflow.yaml", workflow), ("x.test.yaml", tests)]);
+    let (code, _, stderr) = quorus(&["test", "x.test.yaml"], folder.path());
+    assert_eq!(code, 0, "{stderr}");
+    assert_eq!(stderr, "warning: x.test.yaml:4: the YAML tag `!Ref` is ignored; remove it, or put the whole value in quotes\n");
+}
+
+#[test]
 fn the_documentation_is_right() {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/testing.md")).unwrap();
     let blocks: Vec<_> = text.split("```yaml\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();

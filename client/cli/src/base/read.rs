@@ -6,14 +6,16 @@
 //! names and values.
 
 use std::{
+    fmt::Display,
     fs,
     io::{self, Read},
     path::Path,
 };
 
-use quorus_executors::yaml::with_standard_tags;
+use quorus_executors::yaml::{ignored_tags, with_standard_tags};
 
 use super::failure::Failure;
+use crate::output::term;
 
 /// Reads a file as text.
 pub(crate) fn file(path: &Path) -> Result<String, Failure> {
@@ -25,6 +27,18 @@ pub(crate) fn file(path: &Path) -> Result<String, Failure> {
 /// Reads YAML in which a number or a boolean may have quotes, and a tag such as `!!str` may have a single `!`.
 pub(crate) fn yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     serde_saphyr::from_str_with_options(&with_standard_tags(text), serde_saphyr::options! { coerce_quoted_scalars: true })
+}
+
+/// Says on stderr which tags of a file have no effect. Such a file is accepted, as it was by earlier releases.
+pub(crate) fn warn_of_tags(name: impl Display, text: &str) {
+    for (line, tag) in ignored_tags(text) {
+        term::note(&format!("warning: {name}:{line}: the YAML tag `{tag}` is ignored; remove it, or put the whole value in quotes\n"));
+    }
+}
+
+/// Reads a file as text that is then parsed as YAML with tags, and warns of the ignored ones.
+pub(crate) fn yaml_file(path: &Path) -> Result<String, Failure> {
+    file(path).inspect(|text| warn_of_tags(path.display(), text))
 }
 
 /// Says what is wrong with a file in YAML. The library's own `Display` gives advice for programs in Rust.

@@ -228,7 +228,7 @@ impl Settings {
 impl File {
     fn read(path: &Path) -> Result<Self, Failure> {
         let wrong = |why: String| Failure::usage(format!("{}: {why}", path.display()));
-        let file: Self = read::yaml(&read::file(path)?).map_err(|error| wrong(read::yaml_mistake(&error)))?;
+        let file: Self = read::yaml(&read::yaml_file(path)?).map_err(|error| wrong(read::yaml_mistake(&error)))?;
         if file.api_version != quorus_language::API_VERSION || file.kind != "Drill" {
             return Err(wrong(format!("expected `api_version: {}` and `kind: Drill`", quorus_language::API_VERSION)));
         }

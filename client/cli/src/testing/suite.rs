@@ -127,7 +127,7 @@ impl Suite {
 
     fn try_play(path: &Path, name: &str, filter: Option<&str>) -> Result<Vec<TestResult>, String> {
         // The places of values refer to the text with standard tags, so messages show that text.
-        let text = with_standard_tags(&read::file(path).map_err(|failure| failure.text() + "\n")?);
+        let text = with_standard_tags(&read::yaml_file(path).map_err(|failure| failure.text() + "\n")?);
         let text = Text { name, text: &text };
         let file = parse(&text)?;
         let folder = path.parent().unwrap_or(Path::new(""));

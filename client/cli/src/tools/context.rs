@@ -91,6 +91,7 @@ impl Contexts {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(Failure::error(format!("can't read `{}`: {error}", path.display()))),
         };
+        read::warn_of_tags(path.display(), &text);
         let read = read::yaml::<Option<Self>>(&text)
             .map_err(|error| Failure::error(format!("`{}`: {}", path.display(), crate::base::read::yaml_mistake(&error))))?;
         Ok(read.unwrap_or_default())

@@ -160,7 +160,7 @@ pub(super) async fn run_pods(args: PodArgs, globals: &Globals, signals: Signals)
         return Err(Failure::usage(format!("--orphan-timeout must be at least {}s", ORPHAN_TIMEOUT_MIN.as_secs())));
     }
     let mut template = match &args.template {
-        Some(path) => read::file(path)?.parse().map_err(|why: String| Failure::usage(format!("{}: {why}", path.display())))?,
+        Some(path) => read::yaml_file(path)?.parse().map_err(|why: String| Failure::usage(format!("{}: {why}", path.display())))?,
         None => PodTemplate::default(),
     };
     if args.strict_placement {
@@ -243,7 +243,7 @@ fn read_profiles(folder: &Path) -> Result<Profiles, Failure> {
         let is_profile =
             path.extension().is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|known| ending.eq_ignore_ascii_case(known)));
         if is_profile && !name.starts_with('.') {
-            let profile = read::file(&path)?.parse().map_err(|why| wrong(&path, why))?;
+            let profile = read::yaml_file(&path)?.parse().map_err(|why| wrong(&path, why))?;
             if profiles.0.insert(name.clone(), profile).is_some() {
                 return Err(wrong(folder, format!("there are two files for the profile `{name}`")));
             }

@@ -77,6 +77,7 @@ impl Default for Recorded {
 }
 
 pub(super) fn read(source: &Source) -> Result<StubFile, Failure> {
+    read::warn_of_tags(&source.name, &source.text);
     let file: StubFile =
         read::yaml(&source.text).map_err(|error| Failure::usage(format!("{}: {}", source.name, read::yaml_mistake(&error))))?;
     if file.api_version != quorus_language::API_VERSION || file.kind != "Stub" {
