@@ -12,11 +12,12 @@ use std::{
 
 use anyhow::Context as _;
 use tokio::process::Command;
+use tracing_subscriber::{Layer as _, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 use super::{
     features::{Features, formats},
     gate::Reach,
-    losses, regressions,
+    internal_errors, losses, regressions,
     seed::{self, Outcome, SeedOptions},
     shrink,
 };
@@ -98,7 +99,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         anyhow::bail!("--minutes is {}, expected more than 0 and at most 600", args.minutes);
     }
     if args.layouts {
-        log_to_stderr();
+        watch_log()?;
         return Ok(if losses::check_all() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     if args.here {
@@ -112,25 +113,22 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             lying_disks: args.lying_disks,
             results: args.results,
         };
-        log_to_stderr();
+        watch_log()?;
         anstream::println!("{}", serde_json::to_string(&seed::run(wanted)?)?);
         return Ok(ExitCode::SUCCESS);
     }
     tokio::runtime::Runtime::new()?.block_on(many(&args))
 }
 
-/// Writes the log of the simulated programs to standard error, to look for the cause of a failure.
-/// Does nothing unless `RUST_LOG` is set, as in `RUST_LOG=quorus_node=debug`.
-fn log_to_stderr() {
-    if std::env::var_os("RUST_LOG").is_some() {
+/// Watches the log of the simulated programs. If `RUST_LOG` is set, as in `RUST_LOG=quorus_node=debug`, it is also written to
+/// standard error, to look for the cause of a failure.
+fn watch_log() -> anyhow::Result<()> {
+    let lines = std::env::var_os("RUST_LOG").map(|_| {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
-        let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false);
-        // Fails only if another subscriber is installed already.
-        let _ = lines.try_init();
-    } else {
-        // Without a subscriber, each span and event asks the crate `log` instead, which takes a tenth of the time.
-        let _ = tracing_subscriber::fmt().with_max_level(tracing_subscriber::filter::LevelFilter::OFF).try_init();
-    }
+        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).with_filter(filter)
+    });
+    let subscriber = tracing_subscriber::registry().with(internal_errors::layer()).with(lines);
+    subscriber.try_init().context("watching the log of the simulated programs")
 }
 
 fn numbers(text: &str) -> anyhow::Result<Vec<u64>> {

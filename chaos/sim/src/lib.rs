@@ -29,6 +29,7 @@ mod activities;
 mod features;
 mod gate;
 mod harvest;
+mod internal_errors;
 mod last_check;
 mod layout;
 mod load;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     activities::Activities,
     features::{Feature, Features, admin, formats::HiddenFormats, restore::Restores, secure, settled, splits},
-    gate, harvest, last_check,
+    gate, harvest, internal_errors, last_check,
     load::{crowd, random::Random, work},
     plan,
     scene::{CLOCK_BOUND_MS, Scene},
@@ -138,6 +138,7 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     let folder = wanted.results.as_ref().map(|results| Folder::create(results.join(format!("seed-{}", wanted.seed)))).transpose()?;
 
     let played = play(&mut world, random.as_deref(), wanted.only.as_deref(), &mut outcome);
+    internal_errors::violation().into_iter().for_each(|what| story.find(what));
     let judged = played.and_then(|evidence| judge(&mut world, &evidence, folder.as_ref(), &mut outcome));
     // The process ends now, and hosts can't be dropped after a panic.
     std::mem::forget(world);
