@@ -26,6 +26,8 @@ const HELD_BYTES_MAX: usize = 8 * 1024 * 1024;
 const PIECE_OVERHEAD_BYTES: usize = 256;
 /// After which time a lost packet is sent again: the shortest timeout of TCP on Linux.
 const SENT_AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// How late a timer of tokio is on an idle machine at most. It rounds both the deadline and the wait up to milliseconds.
+const TIMER_LATENESS: Duration = Duration::from_millis(2);
 
 /// How a direction of a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +118,7 @@ async fn write(
         let Some(piece) = next else { break };
         // If the delay is removed, delayed pieces are delivered at once.
         tokio::select! {
-            () = sleep_until(piece.due) => {}
+            () = sleep_exactly_until(piece.due) => {}
             () = becomes_prompt(&mut flow) => {}
         }
         thaw(&mut flow).await;
@@ -134,6 +136,22 @@ async fn write(
     thaw(&mut flow).await;
     queue.close();
     to.shutdown().await
+}
+
+/// Waits for the last part of the time in a thread, whose timer is exact.
+async fn sleep_exactly_until(due: Instant) {
+    let left = || due.saturating_duration_since(Instant::now());
+    if left() > TIMER_LATENESS {
+        sleep_until(due - TIMER_LATENESS).await;
+    }
+    if !left().is_zero() {
+        let (rest, began) = (left(), std::time::Instant::now());
+        let _ = tokio::task::spawn_blocking(move || std::thread::sleep(rest.saturating_sub(began.elapsed()))).await;
+    }
+    // Time is left only if the clock of the runtime is paused, or the thread did not start.
+    if !left().is_zero() {
+        sleep_until(due).await;
+    }
 }
 
 /// Reads and discards everything, so that the sender notices nothing.
