@@ -238,7 +238,9 @@ def test_with_strict_placement_no_profile_replaces_the_selector_of_the_template(
     for name in specs:
         cluster.start(name, {"command": ["true"], "profiles": [name]})
     assert cluster.failure("far")["type"] == "ProfileNotAllowed"
-    assert "NodeAffinity" in cluster.failure("named-far")["message"]
+    refused = cluster.failure("named-far")
+    assert refused["type"] == "Evicted"
+    assert "NodeAffinity" in refused["message"]
     for name in ["linux", "named-near"]:
         cluster.end(name, "succeeded")
     until("nothing is left", lambda: not pods.all())
