@@ -230,7 +230,7 @@ def test_with_strict_placement_no_profile_replaces_the_selector_of_the_template(
     cluster.serve()
     host = "kubernetes.io/hostname"
     specs = {"far": {"nodeSelector": {host: far}}, "linux": {"nodeSelector": {"kubernetes.io/os": "linux"}}}
-    specs |= {"named-far": {"nodeName": far}, "named-near": {"nodeName": "sandbox"}}
+    specs |= {"named-far": {"nodeName": far}, "named-near": {"nodeName": "sandbox"}, "named-gone": {"nodeName": "gone"}}
     template = {"spec": {"nodeSelector": {host: "sandbox"}, "tolerations": [{"key": far, "operator": "Exists"}]}}
     (tmp_path / "template.json").write_text(json.dumps(template))
     written = {name: {"namespaces": ["*"], "pod": {"spec": spec}} for name, spec in specs.items()}
@@ -241,6 +241,8 @@ def test_with_strict_placement_no_profile_replaces_the_selector_of_the_template(
     refused = cluster.failure("named-far")
     assert refused["type"] == "Evicted"
     assert "NodeAffinity" in refused["message"]
+    cluster.until_logged("named-gone", "waits: the machine `gone` of its `nodeName` has not accepted it yet")
+    cluster.quorus("runs", "terminate", "named-gone")
     for name in ["linux", "named-near"]:
         cluster.end(name, "succeeded")
     until("nothing is left", lambda: not pods.all())

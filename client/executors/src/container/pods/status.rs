@@ -111,8 +111,15 @@ fn phase(job: &Job, pod: &Value) -> Phase {
     match exit {
         Some(exit) => Phase::Ended(End::Exited(exit)),
         None if has_failed => Phase::Ended(End::Failed(TaskError::failed("ContainerLost", "the pod has failed without a reason"), None)),
-        None => Phase::Waiting(condition(pod, "PodScheduled", "False").unwrap_or_default().to_owned()),
+        None => Phase::Waiting(without_machine(pod).unwrap_or_default()),
     }
+}
+
+/// Why no machine has the pod. The scheduler never sees a pod that names its machine, so only that machine writes conditions.
+fn without_machine(pod: &Value) -> Option<String> {
+    let named = pod["spec"]["nodeName"].as_str().filter(|_| items(&pod["status"]["conditions"]).is_empty());
+    let silent = named.map(|name| format!("the machine `{name}` of its `nodeName` has not accepted it yet"));
+    silent.or_else(|| condition(pod, "PodScheduled", "False").map(str::to_owned))
 }
 
 /// Why a sidecar or another init container can't start. The containers after it wait without a message.
@@ -225,6 +232,14 @@ mod tests {
         }
         let full = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no room"}]});
         assert_eq!(of(json!({}), full), "Waiting(\"no room\")");
+    }
+
+    #[test]
+    fn a_pod_names_the_machine_that_has_not_accepted_it() {
+        let mut pod = json!({"spec": {"nodeName": "gone"}, "status": {"phase": "Pending"}});
+        assert_eq!(without_machine(&pod).unwrap(), "the machine `gone` of its `nodeName` has not accepted it yet");
+        pod["status"]["conditions"] = json!([{"type": "PodScheduled", "status": "True"}]);
+        assert_eq!(without_machine(&pod), None);
     }
 
     #[test]
