@@ -5,8 +5,9 @@
 //!   because the cluster was at capacity, because its run exists already, or because a
 //!   fault has filled a disk at about that time;
 //! - no read is refused because the cluster is at capacity;
-//! - after `u + `[`RECOVERY_US`] no start is refused because the cluster is at capacity. If there
-//!   are starts while no other fault is in force, nor was shortly before, at least one succeeded;
+//! - after `u + `[`RECOVERY_US`] no start is refused because the cluster is at capacity, unless `b`
+//!   others were in progress and then succeeded, as after an outage. If there are starts while no
+//!   other fault is in force, nor was shortly before, at least one succeeded;
 //! - if the setup says that `b` starts may be in progress at once: of the starts that succeeded and
 //!   were sent only once, never more than [`BOUND_TIMES`]` * b` were in progress. The factor is
 //!   needed because a client waits for a start longer than a node processes it. Starts that were
@@ -68,7 +69,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             }
             _ => "",
         };
-        let cause = || is_of_disk.then_some("a disk was full");
+        let is_crowded = || load.is_none() && was_at_capacity(joined, operation);
+        let cause = || is_of_disk.then_some("a disk was full").or_else(|| is_crowded().then_some("other starts used the capacity"));
         findings.expect_or_excuse(summary.is_empty(), cause, || {
             Counterexample::new(operation.call.run(), summary)
                 .with(testimony::operation(operation))
@@ -91,6 +93,14 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         });
     }
     bounded(joined, findings);
+}
+
+/// True if, at the time of a refusal, as many starts were in progress as there is room for. Only those count that succeeded, so
+/// a cluster that refuses all starts has no excuse.
+fn was_at_capacity(joined: &Joined<'_>, refused: &Operation) -> bool {
+    let (bound, Some(at)) = (joined.evidence.setup.starts_at_once, refused.ended_us.map(signed)) else { return false };
+    let done = joined.starts().map(|start| start.operation).filter(|operation| operation.answer().is_some());
+    bound > 0 && done.filter(|operation| signed(operation.invoked_us) <= at && at <= operation.acked_us()).count() as u64 >= bound
 }
 
 fn bounded(joined: &Joined<'_>, findings: &mut Findings) {
@@ -124,7 +134,7 @@ fn bounded(joined: &Joined<'_>, findings: &mut Findings) {
 #[cfg(test)]
 mod tests {
     use crate::{
-        record::{Call, Ending, Evidence},
+        record::{Call, Ending, Evidence, Operation},
         testing::{Scene, assert_only, result},
         verdict::Verdict,
     };
@@ -163,6 +173,32 @@ mod tests {
     fn a_cluster_that_does_not_recover_is_found() {
         assert_only(&with("RESOURCE_EXHAUSTED", 60_000, Some("RESOURCE_EXHAUSTED")), &["I17"]);
         assert_only(&with("RESOURCE_EXHAUSTED", 60_000, Some("INTERNAL")), &["I17"]);
+    }
+
+    #[test]
+    fn a_late_refusal_is_excused_only_while_enough_starts_are_in_progress_that_succeed() {
+        let late = |room: u64, change: fn(&mut Operation, &Operation)| {
+            let mut scene = Scene::new();
+            scene.fault("overload", "node-1", 5_000);
+            scene.pass(60_000);
+            scene.refused("late", "OVERLOADED");
+            for run_id in ["a", "b", "c"] {
+                scene.pass(10);
+                let run = scene.start(run_id, "w");
+                scene.succeed(&run);
+            }
+            let mut evidence = scene.evidence();
+            evidence.setup.starts_at_once = room;
+            let [refused, a, b, ..] = &mut evidence.operations[..] else { panic!() };
+            change(a, refused);
+            change(b, refused);
+            result(&evidence, "I17").verdict
+        };
+        let waits = |other: &mut Operation, refused: &Operation| other.invoked_us = refused.invoked_us;
+        assert_eq!(late(2, waits), Verdict::Valid);
+        assert_eq!([late(3, waits), late(0, waits), late(2, |_, _| ())], [Verdict::Violated; 3]);
+        let is_lost = |other: &mut Operation, refused: &Operation| (other.invoked_us, other.ending) = (refused.invoked_us, None);
+        assert_eq!(late(2, is_lost), Verdict::Violated);
     }
 
     #[test]
