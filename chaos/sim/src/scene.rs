@@ -156,6 +156,12 @@ impl Scene {
         crowd::ROOM * self.machines().count().min(groups as usize)
     }
 
+    /// How many changes of the clients one node processes at once in a seed with overloads. In a secure cluster they share one
+    /// identity, which gets half of the capacity.
+    pub(super) fn room_of_node(&self) -> usize {
+        if self.features.has(Feature::Secure) { crowd::ROOM.div_ceil(2) } else { crowd::ROOM }
+    }
+
     /// The numbers of group 0 and of the groups that the cluster begins with.
     pub(super) fn first_groups(&self) -> impl Iterator<Item = u32> {
         std::iter::once(0).chain((0..self.groups).map(|before| 1 + before * self.shards / self.groups))

@@ -348,6 +348,7 @@ fn evidence(world: &World, random: Option<&Random>, healed: Duration) -> anyhow:
         lease_ms: u64::try_from(world.scene.lease.as_millis()).unwrap_or(u64::MAX),
         clock_bound_ms: CLOCK_BOUND_MS,
         starts_at_once: if world.scene.is_crowded() { world.scene.room() as u64 } else { 0 },
+        changes_at_one_node: if world.scene.is_crowded() { world.scene.room_of_node() as u64 } else { 0 },
         healed_us: us(healed),
         exported_us: us(world.elapsed()),
         wall_at_zero_ms: chance::WALL_AT_ZERO_S.cast_signed() * 1000,

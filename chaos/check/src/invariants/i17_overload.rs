@@ -5,9 +5,9 @@
 //!   because the cluster was at capacity, because its run exists already, or because a
 //!   fault has filled a disk at about that time;
 //! - no read is refused because the cluster is at capacity;
-//! - after `u + `[`RECOVERY_US`] no start is refused because the cluster is at capacity, unless `b`
-//!   others were in progress and then succeeded, as after an outage. If there are starts while no
-//!   other fault is in force, nor was shortly before, at least one succeeded;
+//! - after `u + `[`RECOVERY_US`] no start is refused because the cluster is at capacity, unless
+//!   enough changes to fill one node have collected during a fault of nodes. If there are starts
+//!   while no other fault is in force, nor was shortly before, at least one succeeded;
 //! - if the setup says that `b` starts may be in progress at once: of the starts that succeeded and
 //!   were sent only once, never more than [`BOUND_TIMES`]` * b` were in progress. The factor is
 //!   needed because a client waits for a start longer than a node processes it. Starts that were
@@ -19,6 +19,7 @@
 //! setup names no `b`, the last rule is not judged.
 
 use crate::{
+    causes,
     findings::{Findings, Invariant},
     joined::Joined,
     record::{Call, Operation},
@@ -70,7 +71,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             _ => "",
         };
         let is_crowded = || load.is_none() && was_at_capacity(joined, operation);
-        let cause = || is_of_disk.then_some("a disk was full").or_else(|| is_crowded().then_some("other starts used the capacity"));
+        let cause = || is_of_disk.then_some("a disk was full").or_else(|| is_crowded().then_some("changes collected during a fault"));
         findings.expect_or_excuse(summary.is_empty(), cause, || {
             Counterexample::new(operation.call.run(), summary)
                 .with(testimony::operation(operation))
@@ -95,12 +96,15 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
     bounded(joined, findings);
 }
 
-/// True if, at the time of a refusal, as many starts were in progress as there is room for. Only those count that succeeded, so
-/// a cluster that refuses all starts has no excuse.
+/// True if nodes had a fault, and other changes may have filled the node that refused. Clients don't learn which node has a
+/// change or refuses it, so the changes of all nodes count. Refused starts don't, so a cluster that refuses all has no excuse.
 fn was_at_capacity(joined: &Joined<'_>, refused: &Operation) -> bool {
-    let (bound, Some(at)) = (joined.evidence.setup.starts_at_once, refused.ended_us.map(signed)) else { return false };
-    let done = joined.starts().map(|start| start.operation).filter(|operation| operation.answer().is_some());
-    bound > 0 && done.filter(|operation| signed(operation.invoked_us) <= at && at <= operation.acked_us()).count() as u64 >= bound
+    let (room, from_us, to_us) = (joined.evidence.setup.changes_at_one_node, signed(refused.invoked_us), refused.acked_us());
+    let others = joined.evidence.operations.iter().filter(|other| {
+        let is_change = !matches!(other.call, Call::Get { .. } | Call::GetRecent { .. } | Call::Complete { .. });
+        is_change && other.may_have_been_done() && signed(other.invoked_us) <= to_us && from_us <= other.acked_us()
+    });
+    room > 0 && causes::nodes_were_hit(joined, from_us, to_us) && most_at_once(&others.collect::<Vec<_>>()).0 >= room
 }
 
 fn bounded(joined: &Joined<'_>, findings: &mut Findings) {
@@ -111,10 +115,19 @@ fn bounded(joined: &Joined<'_>, findings: &mut Findings) {
     let was_sent_once = |operation: &&Operation| matches!(operation.call, Call::Start { retried: false, .. });
     let done: Vec<&Operation> =
         joined.starts().map(|start| start.operation).filter(was_sent_once).filter(|operation| operation.answer().is_some()).collect();
+    let (most, last) = most_at_once(&done);
+    findings.expect(most <= bound.saturating_mul(BOUND_TIMES), || {
+        let summary = format!("{most} starts were under way at once and done, where there is room for {bound}");
+        Counterexample::new("", summary).with(last.into_iter().flat_map(testimony::operation))
+    });
+}
+
+/// The largest number of the operations that were in progress at once, and the one whose invocation reached it.
+fn most_at_once<'e>(operations: &[&'e Operation]) -> (u64, Option<&'e Operation>) {
     // At the same time, ends sort before invocations: a start that was just answered is no longer
     // in progress.
     let mut moments: Vec<(i64, bool, usize)> = Vec::new();
-    for (position, operation) in done.iter().enumerate() {
+    for (position, operation) in operations.iter().enumerate() {
         moments.extend([(signed(operation.invoked_us), true, position), (operation.acked_us(), false, position)]);
     }
     moments.sort_unstable();
@@ -122,13 +135,10 @@ fn bounded(joined: &Joined<'_>, findings: &mut Findings) {
     for (_, begins, position) in moments {
         under_way = if begins { under_way + 1 } else { under_way.saturating_sub(1) };
         if under_way > most {
-            (most, last) = (under_way, done.get(position));
+            (most, last) = (under_way, operations.get(position).copied());
         }
     }
-    findings.expect(most <= bound.saturating_mul(BOUND_TIMES), || {
-        let summary = format!("{most} starts were under way at once and done, where there is room for {bound}");
-        Counterexample::new("", summary).with(last.into_iter().flat_map(|operation| testimony::operation(operation)))
-    });
+    (most, last)
 }
 
 #[cfg(test)]
@@ -175,30 +185,54 @@ mod tests {
         assert_only(&with("RESOURCE_EXHAUSTED", 60_000, Some("INTERNAL")), &["I17"]);
     }
 
+    /// The verdict on a refusal long after an overload, during a fault of this kind, while two other starts are in progress. One
+    /// node has room for two changes, and the cluster for six.
+    fn late(fault: &str, change: impl Fn(&mut Evidence)) -> Verdict {
+        let mut scene = Scene::new();
+        scene.fault("overload", "node-1", 5_000);
+        scene.pass(60_000);
+        scene.fault(fault, "node-2", 5_000);
+        scene.refused("late", "OVERLOADED");
+        for run_id in ["a", "b", "c"] {
+            scene.pass(10);
+            let run = scene.start(run_id, "w");
+            scene.succeed(&run);
+        }
+        let mut evidence = scene.evidence();
+        (evidence.setup.starts_at_once, evidence.setup.changes_at_one_node) = (6, 2);
+        let [refused, a, b, ..] = &mut evidence.operations[..] else { panic!() };
+        (a.invoked_us, b.invoked_us) = (refused.invoked_us, refused.invoked_us);
+        change(&mut evidence);
+        result(&evidence, "I17").verdict
+    }
+
     #[test]
-    fn a_late_refusal_is_excused_only_while_enough_starts_are_in_progress_that_succeed() {
-        let late = |room: u64, change: fn(&mut Operation, &Operation)| {
-            let mut scene = Scene::new();
-            scene.fault("overload", "node-1", 5_000);
-            scene.pass(60_000);
-            scene.refused("late", "OVERLOADED");
-            for run_id in ["a", "b", "c"] {
-                scene.pass(10);
-                let run = scene.start(run_id, "w");
-                scene.succeed(&run);
-            }
-            let mut evidence = scene.evidence();
-            evidence.setup.starts_at_once = room;
-            let [refused, a, b, ..] = &mut evidence.operations[..] else { panic!() };
-            change(a, refused);
-            change(b, refused);
-            result(&evidence, "I17").verdict
-        };
-        let waits = |other: &mut Operation, refused: &Operation| other.invoked_us = refused.invoked_us;
-        assert_eq!(late(2, waits), Verdict::Valid);
-        assert_eq!([late(3, waits), late(0, waits), late(2, |_, _| ())], [Verdict::Violated; 3]);
-        let is_lost = |other: &mut Operation, refused: &Operation| (other.invoked_us, other.ending) = (refused.invoked_us, None);
-        assert_eq!(late(2, is_lost), Verdict::Violated);
+    fn a_late_refusal_is_excused_if_changes_of_any_kind_may_have_filled_one_node() {
+        assert_eq!(late("isolate", |_| ()), Verdict::Valid);
+        assert_eq!(late("isolate", |evidence| evidence.operations[1].call = Call::Cancel { run_id: "a".to_owned() }), Verdict::Valid);
+        let unanswered = || Some(Ending::Info { what: "silence".to_owned() });
+        assert_eq!(late("isolate", |evidence| evidence.operations[1].ending = unanswered()), Verdict::Valid);
+    }
+
+    #[test]
+    fn a_late_refusal_is_found_without_a_fault_of_nodes() {
+        assert_eq!(late("clock-offset", |_| ()), Verdict::Violated);
+    }
+
+    #[test]
+    fn a_late_refusal_is_found_with_too_few_changes_at_once() {
+        let changes: [fn(&mut Evidence); 5] = [
+            |evidence| evidence.setup.changes_at_one_node = 3,
+            |evidence| evidence.setup.changes_at_one_node = 0,
+            |evidence| evidence.operations[1].call = Call::Get { run_id: "a".to_owned(), stale: false },
+            |evidence| evidence.operations[1].ending = Some(Ending::Fail { reason: "OVERLOADED".to_owned() }),
+            // The refusal takes long, and the others follow each other.
+            |evidence| {
+                let [refused, a, b, ..] = &mut evidence.operations[..] else { panic!() };
+                (refused.ended_us, b.invoked_us) = (b.ended_us, a.ended_us.unwrap());
+            },
+        ];
+        assert_eq!(changes.map(|change| late("isolate", change)), [Verdict::Violated; 5]);
     }
 
     #[test]

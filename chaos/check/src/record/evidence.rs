@@ -67,6 +67,9 @@ pub struct Setup {
     /// known.
     #[serde(default)]
     pub starts_at_once: u64,
+    /// How many changes of the clients one node processes concurrently; 0 if it is not known.
+    #[serde(default)]
+    pub changes_at_one_node: u64,
     /// The name that faults have for each node, by its id. Only needed where that is not `node-ID`.
     #[serde(default)]
     pub hosts: BTreeMap<u64, String>,
