@@ -1,4 +1,4 @@
-//! Lets long computations of requests run without holding up other tasks (ADR 0133).
+//! Lets long computations run without holding up other tasks (ADR 0133).
 //!
 //! The computation stays in its task, and the runtime moves the other tasks of the thread to another one. So it can borrow,
 //! knows its caller, and ends at its next `await` if the caller leaves.
@@ -14,6 +14,7 @@ use std::{
     pin::{Pin, pin},
     sync::atomic::{AtomicU64, Ordering},
     task::{Poll, Waker},
+    thread,
     time::Duration,
 };
 
@@ -187,6 +188,35 @@ pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
     })
 }
 
+/// Computes with the CPU time that runs leave over, and with at least a tenth of the time of another thread. The task can't be
+/// aborted meanwhile, so `work` should take only milliseconds.
+pub fn at_low_priority<T: Send>(mut work: impl FnMut() -> T + Send) -> T {
+    if !needs_turn() {
+        return work();
+    }
+    // A thread can't raise its priority again, so the runtime's own ones can't be used.
+    let on_own_thread = || {
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("low-priority".to_owned()).spawn_scoped(scope, || {
+                lower_priority();
+                work()
+            });
+            thread.map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        })
+    };
+    with_turn(on_own_thread).unwrap_or_else(|_no_thread| with_turn(work))
+}
+
+/// Has an effect only on Linux. Elsewhere, the call would change the whole process.
+fn lower_priority() {
+    #[cfg(target_os = "linux")]
+    #[expect(unsafe_code, reason = "the standard library has no priorities")]
+    // SAFETY: the call takes only a number.
+    unsafe {
+        libc::nice(10);
+    }
+}
+
 fn needs_turn() -> bool {
     !HAS_TURN.get() && Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
@@ -245,6 +275,22 @@ mod tests {
     #[tokio::test]
     async fn a_runtime_with_one_thread_takes_no_turns() {
         assert_eq!(Turns::new(0, 0).run(async { blocking(|| 7) }).now_or_never(), Some(7));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_work_gets_a_low_priority() {
+        let nice = || {
+            let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+            stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().parse::<i32>().unwrap()
+        };
+        let usual = nice();
+        assert_eq!((at_low_priority(nice), nice()), ((usual + 10).min(19), usual));
+    }
+
+    #[tokio::test]
+    async fn a_runtime_with_one_thread_starts_no_thread_for_a_low_priority() {
+        assert_eq!(at_low_priority(|| thread::current().id()), thread::current().id());
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorus_engine::Timestamp;
+use quorus_node_base::aside;
 use quorus_node_state::archive::{
     Archive, CopyFile, CopyName, Damaged, PartFile,
     files::{encode_json, hex},
@@ -29,13 +30,18 @@ pub(super) async fn upload(
     time: Timestamp,
 ) -> Result<(), BackupError> {
     let (mut parts, mut rows) = (Vec::new(), Sha256::new());
-    let mut part = BytesMut::new();
+    let (mut part, mut rows_of_part) = (BytesMut::new(), Sha256::new());
     loop {
-        let chunk = copy.next_chunk()?;
-        part.extend_from_slice(chunk.as_deref().unwrap_or_default());
-        if part.len() >= PART_BYTES || (chunk.is_none() && !part.is_empty()) {
+        // At the full rate, this takes a third of a core that has no instructions for SHA-256.
+        let is_last = aside::at_low_priority(|| {
+            let Some(chunk) = copy.next_chunk()? else { return Ok::<_, BackupError>(true) };
+            part.extend_from_slice(&chunk);
+            rows_of_part.update(&chunk);
+            rows.update(&chunk);
+            Ok(false)
+        })?;
+        if part.len() >= PART_BYTES || (is_last && !part.is_empty()) {
             let content = part.split().freeze();
-            rows.update(&content);
             // A backup copy of the same entry has the same parts, so one that another leader has begun is continued.
             // Another release may have made other parts.
             let part = name.part(group, parts.len());
@@ -43,10 +49,10 @@ pub(super) async fn upload(
                 archive.delete(&part).await?;
                 write(archive, &part, content.clone()).await?;
             }
-            parts.push(PartFile::of(&content));
+            parts.push(PartFile { bytes: content.len() as u64, sha256: hex(&rows_of_part.finalize_reset()) });
             tokio::time::sleep(Duration::from_secs_f64(content.len() as f64 / BYTES_PER_SECOND)).await;
         }
-        if chunk.is_none() {
+        if is_last {
             break;
         }
         yield_now().await;

@@ -88,6 +88,26 @@ async fn a_backup_can_be_restored_although_a_leader_died_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_several_parts_can_be_restored() {
+    let backup = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let min_revision = apply(&client, CHILD).await;
+    for letter in ["a", "b", "c", "d", "e", "f"] {
+        let input = Some(v1::Payload { data: format!("\"{}\"", letter.repeat(1_800_000)).into(), encoding: String::new() });
+        let request = v1::StartRunRequest { workflow: "child".into(), run_id: letter.into(), input, min_revision, ..Default::default() };
+        client.start_run(request).await.unwrap();
+    }
+    client.start_backup(start_request(backup.path())).await.unwrap();
+    eventually("the first times can be restored", || async { client.backup_status().await.ok()?.restorable_until }).await;
+
+    let copy = fs::read_dir(backup.path().join("1/copy")).unwrap().next().unwrap().unwrap();
+    assert!(copy.path().join("part-1").exists());
+    let found = verify(backup.path());
+    assert!(found.status.success() && text(&found).contains("the backup is fine"), "{}", text(&found));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_writes_nothing_into_a_folder_that_is_not_mounted() {
     let backup = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(1).await;
