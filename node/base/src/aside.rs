@@ -188,7 +188,7 @@ pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Computes with the CPU time that runs leave over, and with at least a tenth of the time of another thread. The task can't be
+/// Computes with the CPU time that runs leave over, or else with a thirtieth of the time of another thread. The task can't be
 /// aborted meanwhile, so `work` should take only milliseconds.
 pub fn at_low_priority<T: Send>(mut work: impl FnMut() -> T + Send) -> T {
     if !needs_turn() {
@@ -213,7 +213,7 @@ fn lower_priority() {
     #[expect(unsafe_code, reason = "the standard library has no priorities")]
     // SAFETY: the call takes only a number.
     unsafe {
-        libc::nice(10);
+        libc::nice(15);
     }
 }
 
@@ -285,7 +285,7 @@ mod tests {
             stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().parse::<i32>().unwrap()
         };
         let usual = nice();
-        assert_eq!((at_low_priority(nice), nice()), ((usual + 10).min(19), usual));
+        assert_eq!((at_low_priority(nice), nice()), ((usual + 15).min(19), usual));
     }
 
     #[tokio::test]
