@@ -144,7 +144,7 @@ fn most_at_once<'e>(operations: &[&'e Operation]) -> (u64, Option<&'e Operation>
 #[cfg(test)]
 mod tests {
     use crate::{
-        record::{Call, Ending, Evidence, Operation},
+        record::{Call, Ending, Evidence},
         testing::{Scene, assert_only, result},
         verdict::Verdict,
     };
