@@ -32,14 +32,17 @@ pub(super) async fn upload(
     let (mut parts, mut rows) = (Vec::new(), Sha256::new());
     let (mut part, mut rows_of_part) = (BytesMut::new(), Sha256::new());
     loop {
-        // At the full rate, this takes a third of a core that has no instructions for SHA-256.
-        let is_last = aside::at_low_priority(|| {
-            let Some(chunk) = copy.next_chunk()? else { return Ok::<_, BackupError>(true) };
-            part.extend_from_slice(&chunk);
-            rows_of_part.update(&chunk);
-            rows.update(&chunk);
-            Ok(false)
-        })?;
+        // The read keeps the usual priority: one that waits long for the CPU would count as a disk that hangs.
+        let chunk = copy.next_chunk()?;
+        let is_last = chunk.is_none();
+        if let Some(chunk) = chunk {
+            // At the full rate, this takes a third of a core that has no instructions for SHA-256.
+            aside::at_low_priority(|| {
+                part.extend_from_slice(&chunk);
+                rows_of_part.update(&chunk);
+                rows.update(&chunk);
+            });
+        }
         if part.len() >= PART_BYTES || (is_last && !part.is_empty()) {
             let content = part.split().freeze();
             // A backup copy of the same entry has the same parts, so one that another leader has begun is continued.
