@@ -188,9 +188,26 @@ pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Computes with the CPU time that runs leave over, or else with a thirtieth of the time of another thread. The task can't be
-/// aborted meanwhile, so `work` should take only milliseconds.
-pub fn at_low_priority<T: Send>(mut work: impl FnMut() -> T + Send) -> T {
+/// Gives the pieces of a long computation a low priority, except while they have taken longer than they were allowed to.
+#[derive(Default)]
+pub struct LowPriority {
+    allowed: Duration,
+    taken: Duration,
+}
+
+impl LowPriority {
+    /// Computes a piece, for which `allowed` is added. The task can't be aborted meanwhile, so `work` should take only milliseconds.
+    pub fn run<T: Send>(&mut self, allowed: Duration, work: impl FnMut() -> T + Send) -> T {
+        let began = Instant::now();
+        let output = if self.taken > self.allowed && needs_turn() { with_turn(work) } else { at_low_priority(work) };
+        self.allowed += allowed;
+        self.taken += began.elapsed();
+        output
+    }
+}
+
+/// Computes with the CPU time that runs leave over, or else with a thirtieth of the time of another thread.
+fn at_low_priority<T: Send>(mut work: impl FnMut() -> T + Send) -> T {
     if !needs_turn() {
         return work();
     }
@@ -279,13 +296,16 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test(flavor = "multi_thread")]
-    async fn only_the_work_gets_a_low_priority() {
+    async fn only_the_work_gets_a_low_priority_and_only_while_it_is_not_late() {
         let nice = || {
             let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
             stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().parse::<i32>().unwrap()
         };
         let usual = nice();
-        assert_eq!((at_low_priority(nice), nice()), ((usual + 15).min(19), usual));
+        let low = (usual + 15).min(19);
+        let mut priority = LowPriority::default();
+        let pieces = [0, 0, 3600, 0, 0].map(|seconds| priority.run(Duration::from_secs(seconds), nice));
+        assert_eq!((pieces, nice()), ([low, usual, usual, low, low], usual));
     }
 
     #[tokio::test]

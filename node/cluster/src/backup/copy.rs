@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorus_engine::Timestamp;
-use quorus_node_base::aside;
+use quorus_node_base::aside::LowPriority;
 use quorus_node_state::archive::{
     Archive, CopyFile, CopyName, Damaged, PartFile,
     files::{encode_json, hex},
@@ -20,6 +20,8 @@ const PART_BYTES: usize = 8 << 20;
 /// Maximum number of bytes that a node copies in a second, so that its runs don't wait for the network or the disk.
 /// One copy is written at a time.
 const BYTES_PER_SECOND: f64 = 20.0 * 1024.0 * 1024.0;
+/// Below this rate, the hashes get the usual priority. Otherwise a copy might hardly advance on a saturated machine.
+const LEAST_BYTES_PER_SECOND: f64 = BYTES_PER_SECOND / 10.0;
 
 /// Writes a backup copy. `time` is when it was made.
 pub(super) async fn upload(
@@ -31,13 +33,14 @@ pub(super) async fn upload(
 ) -> Result<(), BackupError> {
     let (mut parts, mut rows) = (Vec::new(), Sha256::new());
     let (mut part, mut rows_of_part) = (BytesMut::new(), Sha256::new());
+    let mut priority = LowPriority::default();
     loop {
         // The read keeps the usual priority: one that waits long for the CPU would count as a disk that hangs.
         let chunk = copy.next_chunk()?;
         let is_last = chunk.is_none();
         if let Some(chunk) = chunk {
             // At the full rate, this takes a third of a core that has no instructions for SHA-256.
-            aside::at_low_priority(|| {
+            priority.run(Duration::from_secs_f64(chunk.len() as f64 / LEAST_BYTES_PER_SECOND), || {
                 part.extend_from_slice(&chunk);
                 rows_of_part.update(&chunk);
                 rows.update(&chunk);
