@@ -217,8 +217,15 @@ class Facts:
     def differences(self, expected):
         for name, value in expected.items():
             found = getattr(self, name)
-            if not holds(name, value, found):
-                yield f"{name}: expected {str(value)[:2000]}, found {str(found)[:2000]}"
+            wanted = [line for note in value for line in self._lines(note)] if name == "notes" else value
+            if not holds(name, wanted, found):
+                yield f"{name}: expected {str(wanted)[:2000]}, found {str(found)[:2000]}"
+
+    def _lines(self, note):
+        """A blocked function is tried again by itself, so the number of its tries depends on the script's speed."""
+        if isinstance(note, str):
+            return [note]
+        return [note["each_blocked"] for event in self._ends if event["outcome"] == "blocked"]
 
     @property
     def story(self):
