@@ -222,7 +222,7 @@ class Facts:
                 yield f"{name}: expected {str(wanted)[:2000]}, found {str(found)[:2000]}"
 
     def _lines(self, note):
-        """A blocked function is tried again by itself, so the number of its tries depends on the script's speed."""
+        """The lines that an expected note stands for. A slower script lets more attempts block before its deploy."""
         if isinstance(note, str):
             return [note]
         return [note["each_blocked"] for event in self._ends if event["outcome"] == "blocked"]
