@@ -19,4 +19,4 @@
 package quorus
 
 // Version is the version of this library.
-const Version = "0.5.0"
+const Version = "0.6.0"

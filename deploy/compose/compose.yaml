@@ -7,7 +7,7 @@
 name: quorus
 
 x-container: &container
-  image: ${QUORUS_IMAGE:-localhost/quorus:0.5.0}
+  image: ${QUORUS_IMAGE:-localhost/quorus:0.6.0}
   read_only: true
   tmpfs: ["/tmp:exec,mode=1777"]
   cap_drop: [ALL]

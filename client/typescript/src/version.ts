@@ -1,2 +1,2 @@
 /** The version of this library. A test compares it with `package.json` and with the version of Quorus. */
-export const VERSION = "0.5.0";
+export const VERSION = "0.6.0";
