@@ -11,8 +11,6 @@ use super::private;
 use crate::tools::context;
 
 const FILE: &str = "answered";
-/// Filters of logs name this target.
-const LOG: &str = "quorus::cli::base::answered";
 
 /// Number of clusters that the file remembers.
 const LINES_MAX: usize = 16;
@@ -25,7 +23,7 @@ pub(crate) fn recall(endpoints: &[String]) -> Option<String> {
 /// Stores the endpoint that the next command should ask first.
 pub(crate) fn remember(endpoints: &[String], address: &str) {
     if let Err(error) = write(&endpoints.join(","), address) {
-        tracing::debug!(target: LOG, %error, "could not store which node answered");
+        tracing::debug!(%error, "could not store which node answered");
     }
 }
 

@@ -21,9 +21,6 @@ use crate::{
     runs::files::StorageArgs,
 };
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus::cli::worker::containers";
-
 /// A claim on a pod is renewed five times in this time.
 const ORPHAN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
@@ -205,7 +202,7 @@ impl Both {
     }
 
     async fn serve(self, containers: Containers, state: WorkerState, globals: &Globals, signals: Signals) -> Result<(), Failure> {
-        tracing::info!(target: LOG, state = %state.folder().display(), "the worker keeps its state in this folder");
+        tracing::info!(state = %state.folder().display(), "the worker keeps its state in this folder");
         let earlier_name = state.name().map(str::to_owned);
         let executor = containers.clone();
         let builder = super::builder(&self.common, globals, "default")?;
@@ -221,7 +218,7 @@ impl Both {
         };
         let Some(result) = result else {
             containers.leave_all().await;
-            tracing::info!(target: LOG, "worker stopped, and its containers go on");
+            tracing::info!("worker stopped, and its containers go on");
             return Ok(());
         };
         if self.common.attached {
@@ -304,9 +301,9 @@ async fn keep_guard(args: &GuardArgs) -> Failure {
                 // The end of its input tells the guard that the worker has ended.
                 let _input = guard.stdin.take();
                 let status = guard.wait().await;
-                tracing::warn!(target: LOG, ?status, "the guard of the containers has ended, and is started again");
+                tracing::warn!(?status, "the guard of the containers has ended, and is started again");
             }
-            Err(error) if has_started => tracing::warn!(target: LOG, %error, "the guard of the containers can't be started"),
+            Err(error) if has_started => tracing::warn!(%error, "the guard of the containers can't be started"),
             Err(error) => return Failure::error(format!("the guard of the containers can't be started: {error}")),
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

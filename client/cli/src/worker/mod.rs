@@ -22,9 +22,6 @@ use super::{
     runs::files::StorageArgs,
 };
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus::cli::worker";
-
 /// How long a node may take to say how the worker's name must begin.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Pause before the nodes are asked again.
@@ -210,7 +207,7 @@ async fn default_name(globals: &Globals, earlier: Option<String>) -> Result<Stri
             Ok(known) => return Ok(with_prefix(&known.name_prefix, name)),
             Err(error) if !may_end(&error) => return Err(error.into()),
             Err(error) if !is_told => {
-                tracing::warn!(target: LOG, %error, "no node answers. The worker waits for one, because its key may require a certain name");
+                tracing::warn!(%error, "no node answers. The worker waits for one, because its key may require a certain name");
                 is_told = true;
             }
             Err(_) => {}
@@ -280,10 +277,10 @@ fn stop_signals() -> Result<Signals, Failure> {
 async fn on_hangups(mut hangup: Signal, stop: CancellationToken, has_terminal: bool) {
     while hangup.recv().await.is_some() {
         if has_terminal {
-            tracing::info!(target: LOG, signal = "SIGHUP", "stops in order");
+            tracing::info!(signal = "SIGHUP", "stops in order");
             stop.cancel();
         } else {
-            tracing::info!(target: LOG, signal = "SIGHUP", "goes on: SIGTERM stops the worker");
+            tracing::info!(signal = "SIGHUP", "goes on: SIGTERM stops the worker");
         }
     }
 }

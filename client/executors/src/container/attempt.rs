@@ -28,9 +28,6 @@ use crate::{
     output::encrypt_copies,
 };
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::attempt";
-
 /// Shortest pause between two looks at a container. It doubles while nothing changes.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -167,7 +164,7 @@ impl Attempt {
                 return;
             }
             if let Err(error) = self.folder.set_lease(left(&lease)) {
-                warn!(target: LOG, %error, folder = %self.folder.path().display(), "the deadline of a container can't be extended");
+                warn!(%error, folder = %self.folder.path().display(), "the deadline of a container can't be extended");
             }
             if lease.changed().await.is_err() {
                 // The worker has stopped, and the lease goes on.
@@ -181,7 +178,7 @@ impl Attempt {
         let removed = self.shared.runtime.remove(&self.job, self.job.token).await;
         match &removed {
             Ok(()) => self.folder.remove(),
-            Err(error) => warn!(target: LOG, error, name = self.job.name, "a container can't be removed now"),
+            Err(error) => warn!(error, name = self.job.name, "a container can't be removed now"),
         }
         removed.is_ok()
     }
@@ -284,7 +281,7 @@ impl Attempt {
         }
         let stop = async {
             if let Err(error) = self.shared.runtime.terminate(&self.job, cancellation.grace).await {
-                debug!(target: LOG, error, name = self.job.name, "a container has not got SIGTERM");
+                debug!(error, name = self.job.name, "a container has not got SIGTERM");
             }
             watch.await
         };

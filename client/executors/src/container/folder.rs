@@ -17,9 +17,6 @@ use quorus_sdk::monotonic_us;
 
 use crate::files::FileError;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::folder";
-
 const ATTEMPTS: &str = "attempts";
 const DEADLINE: &str = "deadline";
 const NOTES: &str = "notes";
@@ -81,7 +78,7 @@ impl Folder {
         if let Err(error) = fs::remove_dir_all(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(target: LOG, %error, folder = %self.0.display(), "the folder of an attempt can't be deleted");
+            tracing::warn!(%error, folder = %self.0.display(), "the folder of an attempt can't be deleted");
         }
     }
 }

@@ -46,9 +46,6 @@ use crate::files::Storage;
 pub use quorus_sdk::WorkerState;
 use runtime::Runtime;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container";
-
 /// Type of the tasks that this executor handles.
 pub const TASK_TYPE: &str = "quorus.container";
 
@@ -160,7 +157,7 @@ impl Containers {
         self.0.closing.cancel();
         self.0.attempts.close();
         if tokio::time::timeout(CLOSE_WITHIN, self.0.attempts.wait()).await.is_err() {
-            tracing::warn!(target: LOG, left = self.0.attempts.len(), "not all containers are removed yet; they go when their leases have ended");
+            tracing::warn!(left = self.0.attempts.len(), "not all containers are removed yet; they go when their leases have ended");
         }
     }
 

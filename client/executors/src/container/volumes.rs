@@ -12,9 +12,6 @@ use tracing::{info, warn};
 
 use super::runtime::Runtime;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::volumes";
-
 /// These name the run and the step of a container or a volume. In Kubernetes they are annotations.
 pub(super) const CLUSTER_LABEL: &str = "quorus/cluster";
 pub(super) const NAMESPACE_LABEL: &str = "quorus/namespace";
@@ -62,8 +59,7 @@ pub(super) async fn maintain(runtime: &Runtime, cluster: &Client, keep: Duration
     let mut due: BTreeMap<String, Instant> = BTreeMap::new();
     loop {
         sleep(LOOK_EVERY).await;
-        let Ok(volumes) = runtime.volumes().await.inspect_err(|error| warn!(target: LOG, error, "the volumes of runs can't be listed"))
-        else {
+        let Ok(volumes) = runtime.volumes().await.inspect_err(|error| warn!(error, "the volumes of runs can't be listed")) else {
             continue;
         };
         due.retain(|_, at| *at > Instant::now());
@@ -77,15 +73,15 @@ pub(super) async fn maintain(runtime: &Runtime, cluster: &Client, keep: Duration
                     Some(ASK_AGAIN)
                 }
                 Err(error) => {
-                    warn!(target: LOG, %error, "the volumes of runs stay, because the cluster can't be asked about them");
+                    warn!(%error, "the volumes of runs stay, because the cluster can't be asked about them");
                     break;
                 }
             };
             match stays {
                 Some(time) => drop(due.insert(name, Instant::now() + time)),
                 None => match runtime.remove_volume(&name).await {
-                    Ok(()) => info!(target: LOG, name, "the volume of a run that is over is deleted"),
-                    Err(error) => warn!(target: LOG, name, error, "the volume of a run that is over can't be deleted now"),
+                    Ok(()) => info!(name, "the volume of a run that is over is deleted"),
+                    Err(error) => warn!(name, error, "the volume of a run that is over can't be deleted now"),
                 },
             }
         }

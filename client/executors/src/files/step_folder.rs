@@ -12,9 +12,6 @@ use std::{
 
 use super::FileError;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::files::step_folder";
-
 const PREFIX: &str = "quorus-step-";
 /// A younger folder may be about to be locked.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
@@ -95,6 +92,6 @@ fn remove(path: &Path) {
     if let Err(error) = fs::remove_dir_all(path)
         && path.exists()
     {
-        tracing::warn!(target: LOG, %error, folder = %path.display(), "the folder of a step can't be deleted");
+        tracing::warn!(%error, folder = %path.display(), "the folder of a step can't be deleted");
     }
 }

@@ -11,9 +11,6 @@ use super::{
     transfer::blocking,
 };
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::files::storage";
-
 /// Pauses before an output is sent again, in seconds. The work of the step is done, so it is worth waiting for the storage.
 const PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
 
@@ -83,7 +80,7 @@ impl Storage {
     /// Stores the outputs that a step has left in `out/` of its folder. If one is missing or refused, none is stored.
     /// While the storage is unavailable, this tries again for a minute.
     pub async fn store_outputs(&self, origin: &Origin, files: &Files, folder: &Path) -> Result<BTreeMap<String, StoredFile>, FileError> {
-        let report = |problem| tracing::warn!(target: LOG, problem, "storing outputs");
+        let report = |problem| tracing::warn!(problem, "storing outputs");
         self.store_outputs_with(origin, files, Made::in_folder(folder), false, &report).await
     }
 

@@ -21,9 +21,6 @@ use crate::{
     nodes::View,
 };
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::client::call";
-
 const BACKOFF_INITIAL: Duration = Duration::from_millis(50);
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
 /// A refused call is not repeated with less time than this.
@@ -260,7 +257,7 @@ impl Client {
     }
 
     pub(super) fn report_retry(&self, node: &Node, error: &ApiError, begin: Instant) {
-        tracing::debug!(target: LOG, endpoint = node.address, %error, "the call failed, trying again");
+        tracing::debug!(endpoint = node.address, %error, "the call failed, trying again");
         if let Some(on_retry) = &self.inner.options.on_retry {
             on_retry(&Retrying { endpoint: &node.address, error, elapsed: begin.elapsed() });
         }

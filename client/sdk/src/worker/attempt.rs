@@ -24,9 +24,6 @@ use super::{
 };
 use crate::{Encryption, EncryptionError, Ledger, LedgerEntry, LedgerEvent, PAYLOAD_BYTES_MAX, content_digest};
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::worker::attempt";
-
 /// Time between the end of the grace period and dropping the attempt. It is enough to reap a killed
 /// process, and to read its last output.
 const DROP_AFTER: Duration = Duration::from_secs(1);
@@ -88,17 +85,17 @@ async fn attempt(shared: &Shared, mut context: TaskContext) -> Ending {
         return failed(TaskError::failed("LedgerUnavailable", error.to_string()).nothing_done());
     }
     let started = tokio::time::Instant::now();
-    info!(target: LOG, run = task.run_id, step = task.step, attempt = task.attempt, r#type = task.r#type, "attempt begins");
+    info!(run = task.run_id, step = task.step, attempt = task.attempt, r#type = task.r#type, "attempt begins");
     let add_usage = |unit: &str, amount: f64| context.add_cost(unit, amount);
     let ending = charged(&shared.prices, f64::from(slots) / f64::from(shared.slots), add_usage, run(function, &context)).await;
     let ending = encrypted(&context, masked(&context.secrets, ending));
     let lost = context.cancellation().is_some_and(|cancellation| cancellation.reason == CancelReason::LeaseLost);
     let outcome = if lost { "lost" } else { name(&ending) };
-    info!(target: LOG, run = task.run_id, step = task.step, attempt = task.attempt, outcome, ms = started.elapsed().as_millis() as u64, "attempt ended");
+    info!(run = task.run_id, step = task.step, attempt = task.attempt, outcome, ms = started.elapsed().as_millis() as u64, "attempt ended");
     if let Err(error) = write_ledger(shared, &task, LedgerEvent::End, Some((outcome, &ending))).await {
         // The attempt has already taken effect. If its outcome were not reported, it would be
         // executed again.
-        warn!(target: LOG, %error, run = task.run_id, step = task.step, "the end of an attempt could not be written to the ledger");
+        warn!(%error, run = task.run_id, step = task.step, "the end of an attempt could not be written to the ledger");
     }
     ending
 }

@@ -27,9 +27,6 @@ use tracing::warn;
 
 use crate::{Encryption, PAYLOAD_BYTES_MAX};
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::worker::context";
-
 /// A message from an attempt to the driver.
 #[derive(Debug)]
 pub(super) enum Report {
@@ -255,7 +252,7 @@ impl TaskContext {
             Ok(()) => Ok(()),
             Err(CheckpointError::LeaseLost(lost)) => Err(lost),
             Err(CheckpointError::Refused(why)) => {
-                warn!(target: LOG, run = self.task.run_id, step = self.task.step, attempt = self.task.attempt, why, "a checkpoint is not kept");
+                warn!(run = self.task.run_id, step = self.task.step, attempt = self.task.attempt, why, "a checkpoint is not kept");
                 self.log(format!("a checkpoint is not kept: {why}"));
                 Ok(())
             }

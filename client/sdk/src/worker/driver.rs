@@ -36,9 +36,6 @@ use super::{
 };
 use crate::{ApiError, Error, error::NOT_TRUSTED};
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::worker::driver";
-
 /// Time that attempts have to stop when the worker stops, unless their tasks ask for more.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// Further time for nodes to acknowledge the last outcomes.
@@ -192,7 +189,7 @@ impl Driver {
         let _ = tokio::time::timeout(CLOSE_GRACE, link.close()).await;
         self.tracker.close();
         let _ = tokio::time::timeout(STOP_GRACE, self.tracker.wait()).await;
-        info!(target: LOG, worker = self.identity.name, "worker stopped");
+        info!(worker = self.identity.name, "worker stopped");
         Ok(())
     }
 
@@ -216,7 +213,7 @@ impl Driver {
         if pause <= self.pause_max {
             return false;
         }
-        warn!(target: LOG, seconds = pause.as_secs(), "the worker was paused or its runtime was blocked, connecting again");
+        warn!(seconds = pause.as_secs(), "the worker was paused or its runtime was blocked, connecting again");
         self.leases.disconnected();
         link.leave();
         true
@@ -226,7 +223,7 @@ impl Driver {
         match event {
             LinkEvent::Due => {
                 self.session += 1;
-                debug!(target: LOG, node = link.address(), session = self.session, "registering");
+                debug!(node = link.address(), session = self.session, "registering");
                 link.open(self.register());
             }
             LinkEvent::Opened(registered) => self.on_registered(link, &registered),
@@ -237,12 +234,12 @@ impl Driver {
             }
             LinkEvent::Closed(error) => self.on_closed(link, &error)?,
             LinkEvent::Nearer => {
-                info!(target: LOG, left = link.address(), "a node of the worker's region serves, connecting to it");
+                info!(left = link.address(), "a node of the worker's region serves, connecting to it");
                 self.leases.disconnected();
                 link.approach();
             }
             LinkEvent::Followed => {
-                info!(target: LOG, node = link.address(), "the tasks come from another node, connecting to it");
+                info!(node = link.address(), "the tasks come from another node, connecting to it");
                 self.leases.disconnected();
             }
             LinkEvent::MovedOn => self.leases.disconnected(),
@@ -277,9 +274,9 @@ impl Driver {
             self.silent_nodes = 0;
         }
         if self.silent_nodes > 0 {
-            debug!(target: LOG, node = registered.node, "worker registered again");
+            debug!(node = registered.node, "worker registered again");
         } else {
-            info!(target: LOG, worker = self.identity.name, node = registered.node, queues = ?self.identity.queues, "worker registered");
+            info!(worker = self.identity.name, node = registered.node, queues = ?self.identity.queues, "worker registered");
         }
         (self.accepted, self.outage_told, self.refusal_told) = (true, false, false);
         if self.phase != Phase::Working {
@@ -300,7 +297,7 @@ impl Driver {
             Message::HeartbeatAck(ack) => self.leases.heartbeat_ack(self.now(), ack),
             Message::OutcomeAck(ack) => {
                 if !ack.accepted {
-                    warn!(target: LOG, reason = ack.reason, why = ack.message, "an outcome was refused: its lease was no longer valid");
+                    warn!(reason = ack.reason, why = ack.message, "an outcome was refused: its lease was no longer valid");
                 }
                 self.leases.outcome_ack(&ack);
                 Vec::new()
@@ -313,7 +310,7 @@ impl Driver {
                 // If the checkpoint came with a heartbeat, the function waits for the result and
                 // gets the error.
                 if refused.heartbeat_id == 0 {
-                    warn!(target: LOG, reason = refused.reason, why = refused.message, "the checkpoint of a returned task was refused");
+                    warn!(reason = refused.reason, why = refused.message, "the checkpoint of a returned task was refused");
                 }
                 self.leases.checkpoint_refused(refused)
             }
@@ -326,7 +323,7 @@ impl Driver {
                 Vec::new()
             }
             Message::Drain(_) => {
-                info!(target: LOG, node = link.address(), "the node is about to stop or is cut off, connecting to another one");
+                info!(node = link.address(), "the node is about to stop or is cut off, connecting to another one");
                 self.leases.disconnected();
                 link.leave();
                 Vec::new()
@@ -373,9 +370,9 @@ impl Driver {
         let is_refusal = hopeless || self.distrusted > 0 || error.message.starts_with(crate::error::PROXY_ANSWERED);
         let is_told = if is_refusal { std::mem::replace(&mut self.refusal_told, true) } else { self.outage_told || self.silent_nodes > 0 };
         if is_told {
-            debug!(target: LOG, %error, next = link.address(), "no connection");
+            debug!(%error, next = link.address(), "no connection");
         } else {
-            warn!(target: LOG, %error, next = link.address(), held = self.leases.inventory().len(), "no connection, trying the next node");
+            warn!(%error, next = link.address(), held = self.leases.inventory().len(), "no connection, trying the next node");
             self.outage_told = true;
         }
         Ok(())
@@ -423,7 +420,8 @@ impl Driver {
                     }
                 }
                 Action::Postponed { bytes, .. } => {
-                    warn!(target: LOG, node = link.address(),
+                    warn!(
+                        node = link.address(),
                         "a checkpoint or an outcome of {bytes} bytes was lost with two streams, so a proxy may refuse it. It is tried \
                          again between other tasks. Raise the limit of the proxy; in nginx, set `client_max_body_size 0`"
                     );
@@ -431,11 +429,12 @@ impl Driver {
                 Action::LeaveNode => {
                     self.silent_nodes += 1;
                     if self.silent_nodes == 1 {
-                        warn!(target: LOG, node = link.address(),
+                        warn!(
+                            node = link.address(),
                             "heartbeats are not answered: the node hangs, or a shard has no leader. Trying the other nodes"
                         );
                     } else {
-                        debug!(target: LOG, node = link.address(), "heartbeats are not answered here either");
+                        debug!(node = link.address(), "heartbeats are not answered here either");
                     }
                     link.move_on();
                 }
@@ -472,14 +471,14 @@ impl Driver {
     fn stop(&mut self, lease: &Bytes, grace: Duration, why: StopReason) {
         let Some(running) = self.running.remove(lease) else { return };
         match why {
-            StopReason::Lost => info!(target: LOG, "a lease was lost, stopping its attempt"),
-            StopReason::Deadline => warn!(target: LOG, "no node renewed a lease in time, stopping its attempt"),
+            StopReason::Lost => info!("a lease was lost, stopping its attempt"),
+            StopReason::Deadline => warn!("no node renewed a lease in time, stopping its attempt"),
         }
         running.signal.cancel(Cancellation { reason: CancelReason::LeaseLost, grace });
     }
 
     fn begin_shutdown(&mut self, link: &Link) {
-        info!(target: LOG, worker = self.identity.name, running = self.running.len(), "worker is stopping and takes no more tasks");
+        info!(worker = self.identity.name, running = self.running.len(), "worker is stopping and takes no more tasks");
         self.phase = Phase::Draining(Instant::now() + self.shutdown_grace);
         link.send(capacity(0));
     }

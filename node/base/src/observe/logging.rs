@@ -6,7 +6,6 @@ use std::io::{self, IsTerminal};
 
 use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
-use super::moved_targets;
 use crate::config::{Log, LogFormat};
 
 /// Log levels for libraries that log more than an operator can use. They don't apply to a library
@@ -42,8 +41,7 @@ fn filter(level: &str) -> EnvFilter {
         let target = directive.split(['=', ':']).next().unwrap_or_default();
         !level.contains(target)
     });
-    let moved = moved_targets::directives(level);
-    let all = quiet.copied().chain(moved.iter().map(String::as_str)).chain([level]).collect::<Vec<_>>().join(",");
+    let all = quiet.copied().chain([level]).collect::<Vec<_>>().join(",");
     EnvFilter::new(all)
 }
 
@@ -63,24 +61,6 @@ mod tests {
         assert!(filter("info").to_string().contains("openraft=error"));
         let named = filter("info,openraft=debug").to_string();
         assert!(named.contains("openraft=debug") && !named.contains("openraft=error"), "{named}");
-    }
-
-    #[test]
-    fn filters_of_version_0_2_choose_the_same_lines() {
-        let shown = |level: &str| {
-            tracing::subscriber::with_default(tracing_subscriber::registry().with(filter(level)), || {
-                [
-                    tracing::enabled!(target: "quorus_node_leader::actors::shard", tracing::Level::DEBUG),
-                    tracing::enabled!(target: "quorus_node_leader::dispatch::link", tracing::Level::DEBUG),
-                    tracing::enabled!(target: "quorus_node_service::change::purge", tracing::Level::DEBUG),
-                ]
-            })
-        };
-        assert_eq!(shown("info"), [false; 3]);
-        assert_eq!(shown("info,quorus_node=debug"), [true; 3]);
-        assert_eq!(shown("info,quorus_node::leader=debug"), [true, false, false]);
-        assert_eq!(shown("info,quorus_node::dispatch::link"), [false, true, false]);
-        assert_eq!(shown("quorus_node::service::purge=off,quorus_node::service=debug,quorus_node::dis=debug"), [false, true, false]);
     }
 
     #[test]

@@ -18,7 +18,6 @@ pub mod handles;
 pub mod http;
 pub mod logging;
 pub mod metrics;
-mod moved_targets;
 pub mod names;
 pub mod process;
 pub mod readiness;

@@ -13,9 +13,6 @@ use tracing::{info, warn};
 
 use super::{super::folder::Folder, Engine, EngineSettings, Pull};
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::engine::guard";
-
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Pause after a removal has failed.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
@@ -48,11 +45,11 @@ async fn remove(engine: Arc<Engine>, folder: Folder) {
     let container = folder.name();
     match engine.remove(&container).await {
         Ok(()) => {
-            info!(target: LOG, container, "the guard has removed a container whose lease was not renewed");
+            info!(container, "the guard has removed a container whose lease was not renewed");
             folder.remove();
         }
         Err(error) => {
-            warn!(target: LOG, container, error, "the guard can't remove a container whose lease was not renewed, and tries again");
+            warn!(container, error, "the guard can't remove a container whose lease was not renewed, and tries again");
             sleep(TRY_AGAIN).await;
         }
     }

@@ -40,9 +40,6 @@ use crate::{
 };
 use format::Variables;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::engine";
-
 /// The step's own time limits end a copy sooner.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The monitor of podman makes this file in the folder in which it was started, if the kernel has killed a process for
@@ -278,7 +275,7 @@ impl Engine {
         let names = self.own_volumes.lock().clone();
         for name in names {
             if let Err(error) = self.remove_volume(&name).await {
-                tracing::warn!(target: LOG, name, error, "a volume can't be deleted");
+                tracing::warn!(name, error, "a volume can't be deleted");
             }
         }
     }

@@ -22,9 +22,6 @@ use tracing::warn;
 
 use super::super::program::Program;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::pods::api";
-
 const PROGRAM: &str = "quorus-kube";
 /// Time limit of a request, or of the beginning of a stream. A webhook may take 30 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(40);
@@ -192,11 +189,11 @@ async fn keep(mut child: Child, socket: PathBuf, context: Option<String>) {
         // `wait` would close it.
         let _input = child.stdin.take();
         let status = child.wait().await;
-        warn!(target: LOG, ?status, "`{PROGRAM}` has ended, and is started again");
+        warn!(?status, "`{PROGRAM}` has ended, and is started again");
         tokio::time::sleep(RESTART_AFTER).await;
         match start(&socket, context.as_deref()).await {
             Ok((next, _)) => child = next,
-            Err(error) => warn!(target: LOG, error, "`{PROGRAM}` can't be started again"),
+            Err(error) => warn!(error, "`{PROGRAM}` can't be started again"),
         }
     }
 }

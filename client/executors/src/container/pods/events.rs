@@ -7,9 +7,6 @@ use std::time::Duration;
 use serde_json::Value;
 use tracing::warn;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::pods::events";
-
 /// Most pods start within this time. It also lets the warning pass that the pod's Secret is not there yet.
 const FIRST_AFTER: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -40,7 +37,7 @@ impl Events {
             self.asked_at = waited;
             match tokio::time::timeout(ANSWER_WITHIN, list).await.unwrap_or_else(|_| Err("Kubernetes has not answered".to_owned())) {
                 Ok(list) => self.reason = reason_in(&list),
-                Err(error) => warn!(target: LOG, error, "the events of a pod that waits can't be read"),
+                Err(error) => warn!(error, "the events of a pod that waits can't be read"),
             }
         }
         &self.reason

@@ -51,9 +51,6 @@ use stamped::Stamped;
 use template::STEP;
 use transfer::Transferred;
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::pods";
-
 const PODS: &str = "pods";
 const EVENTS: &str = "events";
 const VOLUMES: &str = "persistentvolumeclaims";
@@ -144,11 +141,11 @@ impl Pods {
         }
         let may_watch = may("watch", PODS).await?;
         if !may_watch {
-            info!(target: LOG, "the worker may not watch pods, so it lists them every second; the verb `watch` in its Role saves that");
+            info!("the worker may not watch pods, so it lists them every second; the verb `watch` in its Role saves that");
         }
         let may_list_events = may("list", EVENTS).await?;
         if !may_list_events {
-            info!(target: LOG, "the worker may not list events, so it can't always say why a pod does not start; add that to its Role");
+            info!("the worker may not list events, so it can't always say why a pod does not start; add that to its Role");
         }
         let common = Common {
             template: own.template,
@@ -180,7 +177,7 @@ impl Pods {
             Ok(template) => template,
             // Steps with other profiles can run, and so can those with a second profile that allows more values.
             Err(conflict) => {
-                warn!(target: LOG, error = %conflict, source, "a profile does not fit `--template`, so a step with it alone will fail");
+                warn!(error = %conflict, source, "a profile does not fit `--template`, so a step with it alone will fail");
                 return Ok(());
             }
         };
@@ -195,7 +192,7 @@ impl Pods {
             && message.contains("strict decoding error")
             && profiles.iter().any(|profile| profile.allow_unknown_fields)
         {
-            warn!(target: LOG, error = message, source, "Kubernetes leaves out the fields that it does not know");
+            warn!(error = message, source, "Kubernetes leaves out the fields that it does not know");
             checked = self.api.create("pods?dryRun=All", &pod).await;
         }
         match checked {
@@ -203,7 +200,7 @@ impl Pods {
             Err(Refusal { code: Refusal::NOT_FOUND, message }) => Err(format!("Kubernetes would refuse the worker's pods: {message}")),
             Err(Refusal { code, message }) if is_guessed && code != 400 => {
                 let remedy = "give each of its parameters `examples`";
-                warn!(target: LOG, error = message, source, "Kubernetes has refused a sample with guessed values; {remedy}");
+                warn!(error = message, source, "Kubernetes has refused a sample with guessed values; {remedy}");
                 Ok(())
             }
             Err(refusal) if status::is_mistake(&refusal) => {
@@ -211,7 +208,7 @@ impl Pods {
             }
             // A policy or a quota may refuse the sample, and accept the pods of steps.
             Err(Refusal { message, .. }) => {
-                warn!(target: LOG, error = message, source, "Kubernetes has refused a sample of the worker's pods");
+                warn!(error = message, source, "Kubernetes has refused a sample of the worker's pods");
                 Ok(())
             }
         }

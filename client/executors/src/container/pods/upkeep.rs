@@ -17,9 +17,6 @@ use super::{
     status,
 };
 
-/// Filters of logs name this target.
-const LOG: &str = "quorus_client::executors::container::pods::upkeep";
-
 /// Longest time between two renewals of the claims. The claim of a worker that dies may be this old, and must outlast its lease.
 const RENEW_EVERY_MAX: Duration = Duration::from_secs(5);
 const RENEWALS_AT_ONCE: usize = 32;
@@ -77,7 +74,7 @@ impl Pods {
                 }
                 Err(Refusal { message, .. }) => {
                     if !std::mem::replace(&mut is_told, true) {
-                        warn!(target: LOG, error = message, "pods can't be listed");
+                        warn!(error = message, "pods can't be listed");
                     }
                     // Their workers could not renew their claims either, and their kubelets could confirm nothing.
                     *self.known.lock() = Known::default();
@@ -114,7 +111,7 @@ impl Pods {
         let renewals = futures::stream::iter(names).map(|name| async move { self.api.patch(&format!("{PODS}/{name}"), claim).await.err() });
         let failed: Vec<Refusal> = renewals.buffer_unordered(RENEWALS_AT_ONCE).filter_map(std::future::ready).collect().await;
         if let Some(first) = failed.first() {
-            warn!(target: LOG, pods = failed.len(), error = first.message, "claims on pods can't be renewed; the pods go on");
+            warn!(pods = failed.len(), error = first.message, "claims on pods can't be renewed; the pods go on");
         }
     }
 
@@ -124,8 +121,8 @@ impl Pods {
         for pod in lost {
             let name = pod["metadata"]["name"].as_str();
             match self.api.delete(PODS, &pod, 0).await {
-                Ok(()) => warn!(target: LOG, name, "a pod is deleted by force, because its machine has not confirmed its end"),
-                Err(Refusal { message, .. }) => debug!(target: LOG, name, error = message, "a pod on a lost machine can't be deleted now"),
+                Ok(()) => warn!(name, "a pod is deleted by force, because its machine has not confirmed its end"),
+                Err(Refusal { message, .. }) => debug!(name, error = message, "a pod on a lost machine can't be deleted now"),
             }
         }
     }
@@ -146,14 +143,14 @@ impl Pods {
                         Some(Code::Unimplemented | Code::InvalidArgument) => self.accepts_updates(name).await,
                         // The pod is of another team, whose workers judge it.
                         Some(Code::PermissionDenied) => false,
-                        _ => return warn!(target: LOG, %error, name, "a pod without a claim stays, because the cluster can't be asked about it"),
+                        _ => return warn!(%error, name, "a pod without a claim stays, because the cluster can't be asked about it"),
                     },
                     None => self.accepts_updates(name).await,
                 };
                 if is_orphan {
                     match self.api.delete(PODS, &pod, 1).await {
-                        Ok(()) => info!(target: LOG, name, "a pod that no worker has claimed is removed"),
-                        Err(Refusal { message, .. }) => warn!(target: LOG, name, error = message, "a pod that no worker has claimed can't be removed"),
+                        Ok(()) => info!(name, "a pod that no worker has claimed is removed"),
+                        Err(Refusal { message, .. }) => warn!(name, error = message, "a pod that no worker has claimed can't be removed"),
                     }
                 }
             })
