@@ -11,11 +11,11 @@ use quorus_node_base::{
     disk_space,
     disk_space::{DiskSpace, Level},
     observe::{Check, Readiness, names},
+    tasks::Vital,
 };
 use quorus_node_cluster::{balance::Balancer, fitness::DiskCondition};
 use quorus_node_service::ServiceContext;
 use quorus_raft::{Contact, Taker};
-use quorus_tasks::Vital;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

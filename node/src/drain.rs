@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use quorus_node_base::tasks::Restartable;
 use quorus_node_cluster::balance::Balancer;
 use quorus_node_workers::gateway::{Gateway, Obstacle};
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// An election may make this node a leader again, and a worker may not have left. So both are asked to go

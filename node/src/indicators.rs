@@ -6,9 +6,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_base::{clock::Clock, observe::names, tasks::Restartable};
 use quorus_node_state::{slo, slo::RunResult, store::StoreError, system::SystemStore};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two updates of the indicators.

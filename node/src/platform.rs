@@ -19,6 +19,7 @@ use quorus_node_base::{
     folder::identity::{Identity, IdentityError},
     net::AddressBook,
     observe::{Check, Readiness},
+    tasks::Restartable,
     trust,
     trust::{Credentials, SecureListener, Security, Trust},
 };
@@ -33,7 +34,7 @@ use quorus_raft::{
     Net, Options,
     disk::{Disk, DiskError, RocksDisk, RocksOptions},
 };
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 
 /// Why a part of the environment can't be used.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorus_node_base::{config::Config, crash_point, folder::FolderError, observe::logging, version::Version};
-use quorus_tasks::Vital;
+use quorus_node_base::{config::Config, crash_point, folder::FolderError, observe::logging, tasks::Vital, version::Version};
 use tokio::{
     runtime,
     signal::unix::{Signal, SignalKind, signal},

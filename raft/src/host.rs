@@ -10,7 +10,7 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorus_proto::peer::raft_service_server::RaftServiceServer;
-use quorus_tasks::{Restartable, Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -26,6 +26,7 @@ use crate::{
         writer::{Alarm, Writer},
     },
     stored_shards,
+    tasks::{Restartable, Vital},
     threads::spawning_on,
 };
 

@@ -39,6 +39,7 @@ mod options;
 mod runtime;
 mod shared;
 mod store;
+mod tasks;
 #[cfg(test)]
 mod testing;
 mod threads;
@@ -66,4 +67,5 @@ pub use shared::SplitOff;
 pub use store::applied::{AppliedState, applied_state, log_holds_state};
 pub use store::history::{History, StateCopy};
 pub use store::shards::{stored_group, stored_shards};
+pub use tasks::{RESTARTABLE_TASKS, VITAL_TASKS};
 pub use threads::LANE_HEADER_LIST_SIZE;

@@ -2,9 +2,9 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use quorus_node_base::tasks::Restartable;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::formats::Format;
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two searches for files to compress.

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_node_base::tasks::Restartable;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{formats::Format, system::SystemCommand};
 use quorus_proto::{
@@ -11,7 +12,6 @@ use quorus_proto::{
     v1::{self, audit_log_service_client::AuditLogServiceClient},
 };
 use quorus_raft::NodeId;
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, transport::Channel};
 

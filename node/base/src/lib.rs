@@ -6,6 +6,7 @@
 //! - [`config`]: settings from flags, environment and file.
 //! - [`folder`], [`disk_space`]: the data folder, and the room on its disk.
 //! - [`observe`]: logs, metrics and probes.
+//! - [`tasks`]: the kinds of background tasks.
 //! - [`crash_point`]: lets tests end a node between two steps.
 //! - [`aside`]: keeps long computations from holding up other tasks.
 //! - [`backlog`]: reads the channels that all runs share.
@@ -25,5 +26,6 @@ pub mod disk_space;
 pub mod folder;
 pub mod net;
 pub mod observe;
+pub mod tasks;
 pub mod trust;
 pub mod version;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 pub use preferred::preferred_leaders;
+use quorus_node_base::tasks::Restartable;
 use quorus_node_state::system::{SYSTEM_GROUP, SystemStore};
 use quorus_raft::{DiskDelay, Group, Host, NodeId};
-use quorus_tasks::Restartable;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

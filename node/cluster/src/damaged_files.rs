@@ -18,13 +18,15 @@ use std::{
     time::Duration,
 };
 
-use quorus_node_base::observe::{Check, Readiness};
+use quorus_node_base::{
+    observe::{Check, Readiness},
+    tasks::Vital,
+};
 use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::{
     Host,
     disk::{DamagedFile, Disk, DiskError, NeededRows, Obstacle, Table},
 };
-use quorus_tasks::Vital;
 use tokio_util::sync::CancellationToken;
 
 use crate::{fitness, fitness::Fitness};

@@ -5,13 +5,12 @@ mod progress;
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_node_base::observe::names;
+use quorus_node_base::{observe::names, tasks::Restartable};
 use quorus_node_state::{
     formats::{Format, OwnSupport},
     system::{ClusterInfo, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{Host, NodeId};
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 pub use self::progress::{Obstacle, Progress};

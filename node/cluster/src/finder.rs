@@ -10,10 +10,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use quorus_node_base::{net::probe, trust::Trust};
+use quorus_node_base::{net::probe, tasks::Restartable, trust::Trust};
 use quorus_proto::peer::{ProbeRequest, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 
 use crate::liveness::Liveness;

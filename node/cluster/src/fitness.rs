@@ -21,7 +21,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorus_node_base::observe::Check;
+use quorus_node_base::{observe::Check, tasks::Restartable};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
     store::{ShardStore, StoreError},
@@ -33,7 +33,7 @@ use quorus_raft::{
     disk::{Disk, DiskError, Order, Table},
     stored_shards,
 };
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use quorus_text::shard_names;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;

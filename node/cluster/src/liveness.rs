@@ -15,11 +15,11 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node_base::{clock::bound::ClockBound, folder::Folder, net::probe};
+use quorus_node_base::{clock::bound::ClockBound, folder::Folder, net::probe, tasks::Restartable};
 use quorus_node_state::{formats::Support, system::SystemStore};
 use quorus_proto::peer::{DataCondition, ProbeResponse};
 use quorus_raft::{GroupId, Host, Peers, Taker};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio::sync::Notify;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_node_base::tasks::Vital;
 use quorus_node_state::system::SystemStore;
 use quorus_raft::NodeId;
-use quorus_tasks::{Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 
 /// Calls `start` for each other node of the cluster. The token ends when the node has left, or when

@@ -11,6 +11,7 @@ use quorus_engine::Timestamp;
 use quorus_node_base::{
     causes,
     clock::Clock,
+    tasks::Restartable,
     trust::{Credentials, ProvidedKey},
 };
 use quorus_node_state::{
@@ -19,7 +20,6 @@ use quorus_node_state::{
 };
 use quorus_proto::log::{AccessEntry, ApiKey, ChangeAccess, Principal, access_entry::Entry};
 use quorus_raft::Host;
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two readings of the folder.

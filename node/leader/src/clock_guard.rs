@@ -5,9 +5,9 @@ use std::time::Duration;
 use quorus_node_base::{
     clock::bound::{ClockBound, LOOK_EVERY, UntrustedClock},
     observe::Readiness,
+    tasks::Vital,
 };
 use quorus_node_cluster::balance::Balancer;
-use quorus_tasks::Vital;
 use ractor::ActorRef;
 use tokio_util::sync::CancellationToken;
 

@@ -10,6 +10,7 @@
 
 use std::{collections::BTreeMap, panic::resume_unwind, sync::Arc, time::Duration};
 
+use quorus_node_base::tasks::Vital;
 use quorus_node_cluster::{fitness, fitness::Fitness, recover};
 use quorus_node_state::{
     changes::Changes,
@@ -21,7 +22,6 @@ use quorus_raft::{
     disk::{Disk, DiskError},
     stored_group,
 };
-use quorus_tasks::Vital;
 use ractor::ActorRef;
 use tokio::{runtime::Handle, task::JoinSet};
 use tokio_util::sync::CancellationToken;

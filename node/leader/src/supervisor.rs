@@ -15,11 +15,14 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use quorus_node_base::causes::with_causes;
+use quorus_node_base::{
+    causes::with_causes,
+    tasks::{Restartable, SHARD_ACTORS},
+};
 use quorus_node_cluster::balance;
 use quorus_node_state::{store::StoreError, system::SystemStore};
 use quorus_raft::{Group, GroupId, Leadership, ProposeError, ShardId};
-use quorus_tasks::{Restartable, SHARD_ACTORS, Tasks};
+use quorus_tasks::Tasks;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 use tokio_util::sync::CancellationToken;
 

@@ -6,11 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use quorus_node_base::{folder::Folder, observe::Check};
+use quorus_node_base::{folder::Folder, observe::Check, tasks::Restartable};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{ClusterInfo, NodeState, SystemStore};
 use quorus_raft::Group;
-use quorus_tasks::Restartable;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -6,13 +6,12 @@ use quorus_node_api::{
     server,
     server::{Running, Server, health},
 };
-use quorus_node_base::{clock::bound::UntrustedClock, connection::Listen};
+use quorus_node_base::{clock::bound::UntrustedClock, connection::Listen, tasks::Vital};
 use quorus_node_cluster::{backup, damaged_files::DamagedFiles, provided_keys::ProvidedKeys, restore, upkeep::Upkeep};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
 use quorus_node_service::{ServiceContext, start_builtin_worker};
 use quorus_node_workers::gateway::follow_flow;
 use quorus_raft::{Group, KeptHistory};
-use quorus_tasks::Vital;
 use ractor::ActorRef;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;

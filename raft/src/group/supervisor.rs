@@ -8,7 +8,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::{ConfigError, ServerState, SnapshotPolicy, type_config::async_runtime::watch::WatchReceiver};
-use quorus_tasks::{Restartable, Vital};
 use tokio::{
     sync::watch,
     task::yield_now,
@@ -22,6 +21,7 @@ use crate::{
     group::{GroupInner, split},
     network::ClientFactory,
     store::{DeferralTimer, LogStore, StateStore, StoreError, trim},
+    tasks::{Restartable, Vital},
     types::{Raft, ReplicaLocation},
 };
 

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_tasks::{Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
@@ -30,6 +30,7 @@ use crate::{
     leadership::delay::DelayMeter,
     metric_handles::{FSYNC_DURATION, FSYNC_JOBS, FSYNCS, LOG_BYTES},
     runtime,
+    tasks::Vital,
 };
 
 /// Approximate limit for the bytes of a round.

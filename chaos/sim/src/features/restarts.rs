@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorus_tasks::{PlannedEnd, RESTARTABLE, Restartable, Tasks};
+use quorus_node_base::tasks::{Restartable, restartable_names};
+use quorus_tasks::{PlannedEnd, Tasks};
 
 use crate::{story::Story, world::chance};
 
@@ -13,8 +14,9 @@ const PAUSE: Duration = Duration::from_millis(1_400);
 /// A round takes more than a minute, so the pauses before restarts don't grow. Each start of a node begins with another kind.
 pub(crate) async fn run(tasks: Tasks, host: String, story: Story) {
     story.until(|told| told.faults_began.is_some()).await;
-    let first = (chance::unique() % RESTARTABLE.len() as u128) as usize;
-    for name in RESTARTABLE.iter().cycle().skip(first).take_while(|_| !story.look(|told| told.is_healed)) {
+    let names = restartable_names();
+    let first = (chance::unique() % names.len() as u128) as usize;
+    for name in names.iter().cycle().skip(first).take_while(|_| !story.look(|told| told.is_healed)) {
         // Its attempts end with it. No invariant makes an exception for the other tasks.
         if *name == <&str>::from(Restartable::BuiltinWorker) {
             story.incident("task-ends", &host);

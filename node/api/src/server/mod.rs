@@ -13,7 +13,7 @@ mod transport;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use quorus_node_access::{CheckAccess, TOKEN_BYTES_MAX};
-use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
+use quorus_node_base::{connection::Listen, observe::MeasureRpcs, tasks::Vital, trust::Trust};
 use quorus_node_leader::dispatch::{LinkService, Times};
 use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
@@ -26,7 +26,7 @@ use quorus_proto::{
     peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
     v1::worker_service_server::WorkerServiceServer,
 };
-use quorus_tasks::{Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::{

@@ -10,10 +10,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use quorus_node_base::tasks::Restartable;
 use quorus_node_leader::actors::{DeadLetter, PlanError};
 use quorus_node_service::{ServiceContext, captions};
 use quorus_node_workers::executors::{CloudEvent, NotTaken, OperatorClient};
-use quorus_tasks::Restartable;
 use reqwest::Url;
 use serde_json::json;
 use tokio::time::Instant;

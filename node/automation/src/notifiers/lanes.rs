@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Durat
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use quorus_node_base::observe::names;
+use quorus_node_base::{observe::names, tasks::Restartable};
 use quorus_node_leader::mailboxes::LedShard;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -18,7 +18,6 @@ use quorus_proto::{
     log::{self, ChangeResource, Notice, NoticeCause},
     v1::{NotifierReceiver, notifier_receiver::Receiver},
 };
-use quorus_tasks::Restartable;
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 

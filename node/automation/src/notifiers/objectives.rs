@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::Timestamp;
+use quorus_node_base::tasks::Restartable;
 use quorus_node_request::wire::errors;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -18,7 +19,6 @@ use quorus_proto::{
     log::{ChangeResource, NoticeCause, NoticeSubject},
     v1::{NotifierEvent, Slo},
 };
-use quorus_tasks::Restartable;
 use quorus_text::shell_word;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

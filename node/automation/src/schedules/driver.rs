@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_engine::{Millis, Timestamp};
-use quorus_node_base::{clock::bound::UntrustedClock, observe::names};
+use quorus_node_base::{clock::bound::UntrustedClock, observe::names, tasks::Restartable};
 use quorus_node_request::definitions::schedule::Definition;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand};
@@ -19,7 +19,6 @@ use quorus_proto::{
     v1::Schedule,
 };
 use quorus_raft::{Group, Term};
-use quorus_tasks::Restartable;
 use tokio::{
     sync::{broadcast::error::RecvError, watch},
     task::JoinSet,

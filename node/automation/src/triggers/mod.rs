@@ -29,7 +29,7 @@ mod refresh;
 pub mod secret;
 
 pub use hook::Hooks;
-use quorus_tasks::Restartable;
+use quorus_node_base::tasks::Restartable;
 
 /// Handles the ends of the runs of the shards that this node leads, and polls while it leads group 0, until `stop` is cancelled.
 pub(crate) fn start(context: &std::sync::Arc<quorus_node_service::ServiceContext>, stop: &tokio_util::sync::CancellationToken) {

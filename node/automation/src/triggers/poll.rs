@@ -5,7 +5,7 @@
 //! repeats the same requests. All polls of a trigger have one run id, so they never overlap.
 
 use quorus_engine::ENCRYPTED_MARKER;
-use quorus_tasks::Restartable;
+use quorus_node_base::tasks::Restartable;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;

@@ -25,7 +25,6 @@ use axum::{
 };
 use futures::{StreamExt as _, future::BoxFuture, stream::BoxStream};
 use metrics_exporter_prometheus::PrometheusHandle;
-use quorus_tasks::{Restartable, Vital};
 use quorus_tls::Protocol;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +36,7 @@ use super::{
 };
 use crate::{
     connection::{ConnectedPeer, Connection, tcp_streams},
+    tasks::{Restartable, Vital},
     trust::{Security, Trust, greeted},
     version::Version,
 };

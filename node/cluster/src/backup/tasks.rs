@@ -7,13 +7,15 @@ use std::{
     time::Duration,
 };
 
-use quorus_node_base::clock::{Clock, bound::ClockBound};
+use quorus_node_base::{
+    clock::{Clock, bound::ClockBound},
+    tasks::Restartable,
+};
 use quorus_node_state::{
     archive::Storages,
     system::{Backup, SystemPort, SystemStore},
 };
 use quorus_raft::{GroupId, Host, KeptHistory, Term};
-use quorus_tasks::Restartable;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

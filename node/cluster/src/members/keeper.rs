@@ -14,6 +14,7 @@ use bytes::Bytes;
 use quorus_engine::Timestamp;
 use quorus_node_base::{
     clock::Clock,
+    tasks::Restartable,
     trust,
     trust::{FROM_FILES, JoinToken, Security, Trust, hash_of_secret},
 };
@@ -23,7 +24,6 @@ use quorus_node_state::{
 };
 use quorus_proto::peer::{ShareTrustRequest, ShareTrustResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 

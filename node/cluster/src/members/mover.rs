@@ -5,13 +5,12 @@ use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Durat
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use quorus_node_base::{crash_point, crash_point::CrashPoint};
+use quorus_node_base::{crash_point, crash_point::CrashPoint, tasks::Restartable};
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{Group, GroupId, Host, NodeId};
-use quorus_tasks::Restartable;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

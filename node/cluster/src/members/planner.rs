@@ -7,13 +7,12 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorus_node_base::{crash_point, crash_point::CrashPoint};
+use quorus_node_base::{crash_point, crash_point::CrashPoint, tasks::Restartable};
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, MembersChange, NodeState, Place, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{GroupId, GroupStatus, Host, NodeId};
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 use super::{

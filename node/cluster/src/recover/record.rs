@@ -6,13 +6,15 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Principal;
-use quorus_node_base::folder::{identity, identity::IdentityError};
+use quorus_node_base::{
+    folder::{identity, identity::IdentityError},
+    tasks::Restartable,
+};
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, HELD_FOR_RECOVERY, HoldChange, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::disk::{Batch, Disk, Table};
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// The key of the record of lost nodes in the data folder.

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use quorus_engine::{Principal, Timestamp};
+use quorus_node_base::tasks::Restartable;
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
     archive::{Storages, SupersededFile},
     system::{HoldChange, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::Group;
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 use crate::backup::successor;

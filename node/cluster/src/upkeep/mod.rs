@@ -13,10 +13,9 @@ mod scrub;
 use std::{sync::Arc, time::Duration};
 
 pub use erasure::Erasure;
-use quorus_node_base::clock::Clock;
+use quorus_node_base::{clock::Clock, tasks::Restartable};
 use quorus_node_state::system::SystemStore;
 use quorus_raft::{Host, disk::Disk};
-use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 use crate::{backup, fitness::Fitness, liveness::Liveness};

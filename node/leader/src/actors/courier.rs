@@ -27,12 +27,12 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 pub(crate) use deliver::ShardClients;
 use futures::FutureExt as _;
+use quorus_node_base::tasks::Restartable;
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
     store::{RunPlace, ShardStore, StoreError},
     system::SlotNews,
 };
-use quorus_tasks::Restartable;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
     sync::{broadcast::error::RecvError, mpsc::UnboundedReceiver},

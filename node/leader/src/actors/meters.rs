@@ -8,12 +8,12 @@
 use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
 use quorus_engine::{ATTEMPTS_UNIT, Event, EventKind, Run, Usage};
+use quorus_node_base::tasks::Restartable;
 use quorus_node_state::{
     limits::{Meter, MeterOwner},
     store::{ShardStore, StoreError},
     system::{FlowCommand, SystemCommand, SystemPort},
 };
-use quorus_tasks::Restartable;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

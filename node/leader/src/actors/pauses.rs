@@ -23,11 +23,11 @@ use std::{
 };
 
 use quorus_engine::RunInfo;
+use quorus_node_base::tasks::Restartable;
 use quorus_node_state::{
     slo::is_change,
     system::{SystemPort, SystemStore},
 };
-use quorus_tasks::Restartable;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::LeaderContext;

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
-use quorus_node_base::observe::handles::RECORD_BATCHES;
+use quorus_node_base::{observe::handles::RECORD_BATCHES, tasks::Vital};
 use quorus_node_state::{
     replica::{BatchAnswer, RecordAnswer},
     system::SystemStore,
 };
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError, ShardId};
-use quorus_tasks::{Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 

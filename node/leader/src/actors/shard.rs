@@ -17,7 +17,7 @@ use std::{
 };
 
 use quorus_engine::StepStatus;
-use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_base::{clock::Clock, observe::names, tasks::SHARD_ACTORS};
 use quorus_node_cluster::{fitness::Fitness, liveness::Liveness};
 use quorus_node_request::{admission::Admission, routing::RunKey};
 use quorus_node_state::{
@@ -29,7 +29,6 @@ use quorus_node_state::{
 };
 use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
-use quorus_tasks::SHARD_ACTORS;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;

@@ -7,9 +7,9 @@ use std::{sync::Arc, time::Duration};
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{RunInfo, RunUid, StepId};
-use quorus_node_base::{config::Otlp, observe::names};
+use quorus_node_base::{config::Otlp, observe::names, tasks::Restartable};
 use quorus_node_state::store::{ShardStore, StoreError};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

@@ -22,8 +22,9 @@ use parking_lot::Mutex;
 use quorus_node_base::{
     clock::Clock,
     observe::{Check, names},
+    tasks::{Restartable, Vital},
 };
-use quorus_tasks::{Restartable, Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

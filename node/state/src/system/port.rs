@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorus_node_base::clock::Clock;
+use quorus_node_base::{clock::Clock, tasks::Restartable};
 use quorus_node_request::{
     routing::{forward, forward::Route},
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
@@ -21,7 +21,7 @@ use quorus_proto::{
     },
 };
 use quorus_raft::{Group, Host, NodeId, Peers, ProposeError};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};

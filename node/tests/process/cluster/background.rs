@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorus_tasks::{RESTARTABLE, SHARD_ACTORS, VITAL};
+use quorus_node_base::tasks::{SHARD_ACTORS, restartable_names, vital_names};
 
 use super::{
     builtin_worker::{ALLOWED, an_http_step_succeeds, command},
@@ -90,7 +90,7 @@ async fn each_restartable_task_of_a_running_node_comes_back() {
     let elsewhere = [&AT_START[..], &WITH_CREDENTIALS, &WITH_OTHER_NODES, &["archiver"]].concat();
     // The end of `backup` would stop an archiver that waits for its restart.
     world.each_comes_back(&["archiver"]).await;
-    world.each_comes_back(&RESTARTABLE.iter().copied().filter(|name| !elsewhere.contains(name)).collect::<Vec<_>>()).await;
+    world.each_comes_back(&restartable_names().into_iter().filter(|name| !elsewhere.contains(name)).collect::<Vec<_>>()).await;
     an_http_step_succeeds(&world.cluster, "r").await;
     assert_eq!(world.cluster.client().cluster_status().await.unwrap().workers.len(), 1, "the sessions of ended workers are closed");
 }
@@ -118,7 +118,8 @@ async fn the_tasks_of_a_start_come_back_and_an_orderly_stop_is_no_failure() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_each_vital_task_stops_the_node_which_says_why() {
     // A node mostly waits while it starts, so several of them share the kinds.
-    let shares = VITAL.chunks(8).map(async |names| {
+    let vital = vital_names();
+    let shares = vital.chunks(8).map(async |names| {
         let mut world = World::start(1, &[]).await;
         world.cluster.kill(1);
         for name in names.iter().filter(|name| **name != VITAL_WITH_OTHER_NODES) {

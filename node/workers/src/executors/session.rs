@@ -14,8 +14,9 @@ use std::{
 
 use bytes::Bytes;
 use quorus_lease::{Action, Leases, Moment, StopReason};
+use quorus_node_base::tasks::Restartable;
 use quorus_proto::v1::{self, work_request::Message, work_response};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio::{
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     time::Instant,

@@ -1,8 +1,9 @@
 //! Passes limits, pauses, and drained workers and regions on to the dispatcher and the gateway.
 
+use quorus_node_base::tasks::Restartable;
 use quorus_node_leader::dispatch::Dispatcher;
 use quorus_node_state::system::SystemStore;
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 
 use super::Gateway;

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, io, path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use quorus_node_base::{backlog::without_yield, observe::names};
+use quorus_node_base::{backlog::without_yield, observe::names, tasks::Vital};
 use quorus_node_cluster::other_nodes;
 use quorus_node_leader::dispatch::{Dispatcher, LeaseName, serve_link};
 use quorus_node_state::system::{Marks, SystemStore};
@@ -17,7 +17,7 @@ use quorus_proto::{
 };
 use quorus_raft::Peers;
 use quorus_rules::Backoff;
-use quorus_tasks::{Tasks, Vital};
+use quorus_tasks::Tasks;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;

@@ -22,10 +22,11 @@ use std::{
 
 use data_encoding::HEXLOWER;
 use quorus_engine::{AttemptRef, RunUid, StepId};
+use quorus_node_base::tasks::Restartable;
 use quorus_node_leader::dispatch::LeaseName;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, disk::create_private_folder};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 

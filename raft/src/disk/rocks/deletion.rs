@@ -16,11 +16,14 @@ use std::{
 };
 
 use librocksdb_sys as ffi;
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::Tasks;
 use rocksdb::{AsRawPtr as _, Env, Options};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::disk::{Space, space_of};
+use crate::{
+    disk::{Space, space_of},
+    tasks::Restartable,
+};
 
 /// RocksDB deletes a file that is not empty about once a minute.
 const ROCKSDB_BYTES_PER_SECOND: i64 = 1 << 20;

@@ -12,11 +12,11 @@ use std::{
     time::Duration,
 };
 
-use quorus_tasks::Restartable;
 use rocksdb::DB;
 use tokio_util::sync::CancellationToken;
 
 use super::{RocksOptions, blobs::Collection, compression::Compression, quiet_merge::QuietMerge};
+use crate::tasks::Restartable;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::{RunInfo, RunStatus, RunUid};
+use quorus_node_base::tasks::Restartable;
 use quorus_node_request::wire::errors;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -23,7 +24,6 @@ use quorus_proto::{
     log::{ChangeResource, NoticeCause, NoticeSubject, RunAtRisk},
     v1::NotifierEvent,
 };
-use quorus_tasks::Restartable;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;

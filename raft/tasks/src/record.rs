@@ -12,7 +12,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::Restartable;
+use crate::RestartableKind;
 
 /// A kind keeps failing if it has failed this often within `FAILING_WITHIN`.
 const FAILING_FROM: usize = 3;
@@ -105,7 +105,7 @@ impl Tasks {
     }
 
     /// Records the panic of a piece of work that its task tries again by itself, such as the turn of one schedule.
-    pub fn part_panicked(&self, kind: Restartable) {
+    pub fn part_panicked(&self, kind: impl RestartableKind) {
         let failure = Failure { name: kind.into(), how: "has a part that panicked".to_owned(), is_planned: false };
         tracing::error!("{failure}; that part is tried again");
         self.count(&failure);

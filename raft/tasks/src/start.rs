@@ -13,7 +13,7 @@ use quorus_rules::Backoff;
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Failure, PlannedEnd, Restartable, Tasks, Vital, record::count_in_metric};
+use crate::{Failure, PlannedEnd, RestartableKind, Tasks, VitalKind, record::count_in_metric};
 
 /// The pause before a restart doubles from the first to the longest one.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ impl Tasks {
     /// Runs `work` until `stop` is cancelled, and begins it again after each failure. `state` outlives the restarts.
     pub fn restartable<S: Send + 'static>(
         &self,
-        kind: Restartable,
+        kind: impl RestartableKind,
         stop: &CancellationToken,
         state: S,
         work: fn(&mut S) -> BoxFuture<'_, ()>,
@@ -58,12 +58,17 @@ impl Tasks {
     }
 
     /// Runs `work` until `stop` is cancelled. Its failure stops the node.
-    pub fn vital(&self, kind: Vital, stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
+    pub fn vital(&self, kind: impl VitalKind, stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
         self.task(kind.into(), stop).run_once(until_cancelled(stop.clone(), Box::pin(work)));
     }
 
     /// Like [`Self::vital`], for work that watches `stop` itself, because it has something to finish.
-    pub fn vital_graceful(&self, kind: Vital, stop: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn vital_graceful(
+        &self,
+        kind: impl VitalKind,
+        stop: &CancellationToken,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
         self.task(kind.into(), stop).run_once(Box::pin(work))
     }
 
@@ -73,7 +78,7 @@ impl Tasks {
     /// If the thread can't be started.
     pub fn restartable_thread(
         &self,
-        kind: Restartable,
+        kind: impl RestartableKind,
         thread_name: &str,
         stop: &CancellationToken,
         mut work: impl FnMut() + Send + 'static,
@@ -98,7 +103,7 @@ impl Tasks {
     /// If the thread can't be started.
     pub fn vital_thread(
         &self,
-        kind: Vital,
+        kind: impl VitalKind,
         thread_name: &str,
         stop: &CancellationToken,
         mut work: impl FnMut() + Send + 'static,

@@ -9,11 +9,24 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
+#[derive(strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
+enum Kind {
+    Polls,
+    Health,
+    Permits,
+    StepLogs,
+    RaftWriter,
+}
+
+impl RestartableKind for Kind {}
+impl VitalKind for Kind {}
+
 #[tokio::test(start_paused = true)]
 async fn the_pause_grows_and_only_the_own_node_shows_the_task_until_it_has_recovered() {
     let (tasks, other, stop) = (Tasks::default(), Tasks::default(), CancellationToken::new());
     let (starts, mut started) = unbounded_channel();
-    tasks.restartable(Restartable::Polls, &stop, (starts, 0), |(starts, count)| {
+    tasks.restartable(Kind::Polls, &stop, (starts, 0), |(starts, count)| {
         Box::pin(async move {
             starts.send(Instant::now()).unwrap();
             *count += 1;
@@ -39,8 +52,8 @@ async fn the_pause_grows_and_only_the_own_node_shows_the_task_until_it_has_recov
 #[tokio::test]
 async fn a_vital_task_may_end_only_after_its_token() {
     let (tasks, done) = (Tasks::default(), CancellationToken::new());
-    tasks.vital_graceful(Vital::Health, &done.clone(), async move { done.cancel() }).await.unwrap();
-    tasks.vital(Vital::Permits, &CancellationToken::new(), async {});
+    tasks.vital_graceful(Kind::Health, &done.clone(), async move { done.cancel() }).await.unwrap();
+    tasks.vital(Kind::Permits, &CancellationToken::new(), async {});
     assert_eq!(tasks.fatal().await.to_string(), "the background task permits returned early");
 }
 
@@ -55,23 +68,14 @@ async fn threads_follow_the_same_rules() {
             done.cancel();
         }
     };
-    tasks.restartable_thread(Restartable::StepLogs, "test", &stop, work).unwrap().join().unwrap();
+    tasks.restartable_thread(Kind::StepLogs, "test", &stop, work).unwrap().join().unwrap();
     assert!(stop.is_cancelled() && tasks.failing().is_empty());
-    tasks.vital_thread(Vital::RaftWriter, "test", &CancellationToken::new(), || panic!("broken")).unwrap();
+    tasks.vital_thread(Kind::RaftWriter, "test", &CancellationToken::new(), || panic!("broken")).unwrap();
     assert_eq!(tasks.fatal().await.to_string(), "the background task raft-writer panicked: broken");
 }
 
 #[tokio::test]
 async fn panics_of_short_tasks_and_failures_in_simulations_are_not_hidden() {
     assert!(short::<()>("test", async { panic!("broken") }).await.unwrap_err().is_panic());
-    assert!(Tasks::for_simulation().vital_graceful(Vital::Health, &CancellationToken::new(), async {}).await.unwrap_err().is_panic());
-}
-
-#[test]
-fn the_manual_lists_each_kind_under_its_rule() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/background-tasks.md")).unwrap();
-    let (restartable, vital) = page.split_once("## Tasks whose end stops the node").unwrap();
-    for (names, text) in [(RESTARTABLE, restartable), (VITAL, vital)] {
-        names.iter().for_each(|name| assert!(text.contains(&format!("| `{name}` |")), "the manual lacks {name}"));
-    }
+    assert!(Tasks::for_simulation().vital_graceful(Kind::Health, &CancellationToken::new(), async {}).await.unwrap_err().is_panic());
 }

@@ -4,18 +4,24 @@
 //! - [`Tasks::vital`]: its end stops the node.
 //! - [`short`]: the work of one request or connection, which ends by itself.
 //!
+//! The callers name their own kinds of tasks: [`RestartableKind`], [`VitalKind`].
+//!
 //! Invariant: a background task may end only after its token was cancelled. An earlier return is a failure, like a panic. A
 //! task that can finish its work gets a token of its own, and cancels it.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 #![expect(clippy::disallowed_methods, reason = "all other crates of a node start their tasks through this one")]
 
-mod kind;
 mod record;
 mod start;
 #[cfg(test)]
 mod tests;
 
-pub use kind::{RESTARTABLE, Restartable, SHARD_ACTORS, VITAL, Vital};
 pub use record::{Failure, PlannedEnd, Tasks, failing_sentence};
 pub use start::short;
+
+/// Names a task that is started again. Wherever it ends, it leaves nothing half changed that its next start does not repair.
+pub trait RestartableKind: Into<&'static str> {}
+
+/// Names a task whose end stops the node. It may leave shared state half changed, or the node is not safe without it.
+pub trait VitalKind: Into<&'static str> {}

@@ -1,8 +1,11 @@
-//! All kinds of background tasks, each with what depends on it. Logs, metrics and the status have their names in kebab case.
+//! The kinds of a node's background tasks, each with what depends on it. `quorus-raft` has its own.
+//!
+//! Logs, metrics and the status have their names in kebab case.
 
+use quorus_tasks::{RestartableKind, VitalKind};
 use strum::{IntoStaticStr, VariantNames};
 
-/// A task that is started again. Wherever it ends, it leaves nothing half changed that its next start does not repair.
+/// A task that is started again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Restartable {
@@ -28,14 +31,8 @@ pub enum Restartable {
     Certificates,
     /// The read that a repair waits for, and reports of copies that keep failing.
     CopyChecks,
-    /// The gradual deletion of obsolete files.
-    DatabaseTrash,
-    /// Merges that free room on the disk.
-    DatabaseUpkeep,
     /// The effect of `quorus nodes drain`.
     Drain,
-    /// The early removal of log entries that all replicas have.
-    EarlyPurge,
     /// The activation of a new format.
     Finalizer,
     /// The search for nodes whose address has changed.
@@ -50,10 +47,6 @@ pub enum Restartable {
     Indicators,
     /// News that this node leads a group.
     LeadershipWatcher,
-    /// The check of older log entries after a start.
-    LogReader,
-    /// The limit for the length of a group's log.
-    LogTrim,
     /// News of the addresses of other nodes.
     MemberAddresses,
     /// Reports of what budgets have used.
@@ -82,8 +75,6 @@ pub enum Restartable {
     Probes,
     /// The renewal of the keys in `credentials_dir`.
     ProvidedKeys,
-    /// The gauges of Raft, and the sign that the node does not hang.
-    RaftObserver,
     /// The record of the lost nodes after a recovery.
     RecoveryRecord,
     /// Alarms for runs that will probably fail.
@@ -104,7 +95,9 @@ pub enum Restartable {
     TraceSender,
 }
 
-/// A task whose end stops the node. It may leave shared state half changed, or the node is not safe without it.
+impl RestartableKind for Restartable {}
+
+/// A task whose end stops the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Vital {
@@ -114,8 +107,6 @@ pub enum Vital {
     ClockGuard,
     /// The restart that removes damaged files.
     DamagedFiles,
-    /// Log entries that a follower applies later.
-    DeferredEntries,
     /// The protection from a full or slow disk.
     DiskGuard,
     /// Repeated outcomes, and signs of life for workers.
@@ -124,8 +115,6 @@ pub enum Vital {
     GrpcServer,
     /// The checks of leaders and links.
     Health,
-    /// The heartbeats of Raft.
-    Heartbeats,
     /// Probes, metrics, webhooks and the console.
     HttpServer,
     /// The link from this node's workers to another node.
@@ -144,20 +133,37 @@ pub enum Vital {
     Proposer,
     /// The messages of Raft from other nodes.
     RaftServer,
-    /// The restarts of a group's Raft core, and news of its leader.
-    RaftSupervisor,
-    /// The writes of logs and votes.
-    RaftWriter,
     /// The actors of the shards that this node leads.
     RootActor,
     /// The orderly stop after SIGTERM.
     Signals,
 }
 
+impl VitalKind for Vital {}
+
 /// The actors of a shard. Their own supervisor starts them again, and only their failures are recorded here.
 pub const SHARD_ACTORS: &str = "shard-actors";
 
-/// The names of all tasks that are started again.
-pub const RESTARTABLE: &[&str] = Restartable::VARIANTS;
-/// The names of all tasks whose end stops the node.
-pub const VITAL: &[&str] = Vital::VARIANTS;
+/// The names of all tasks that are started again, including those of Raft.
+pub fn restartable_names() -> Vec<&'static str> {
+    [Restartable::VARIANTS, quorus_raft::RESTARTABLE_TASKS].concat()
+}
+
+/// The names of all tasks whose end stops the node, including those of Raft.
+pub fn vital_names() -> Vec<&'static str> {
+    [Vital::VARIANTS, quorus_raft::VITAL_TASKS].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_each_kind_under_its_rule() {
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/background-tasks.md")).unwrap();
+        let (restartable, vital) = page.split_once("## Tasks whose end stops the node").unwrap();
+        for (names, text) in [(restartable_names(), restartable), (vital_names(), vital)] {
+            names.iter().for_each(|name| assert!(text.contains(&format!("| `{name}` |")), "the manual lacks {name}"));
+        }
+    }
+}
