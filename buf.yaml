@@ -10,6 +10,3 @@ breaking:
   # Users write these messages as YAML: a renamed field breaks them.
   use:
     - WIRE_JSON
-  # Stored messages: the names of their types may change, and our own test knows what may not.
-  ignore:
-    - proto/proto/quorus/log

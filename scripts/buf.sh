@@ -2,6 +2,8 @@
 # Lints the .proto files with buf, and compares them with the released ones. Uses the buf in PATH,
 # or else one that npx can fetch. If there is neither, this script says so. It then succeeds,
 # except with QUORUS_SKIP_NOTHING=1.
+#
+# At a release, `scripts/buf.sh release` also records today's files as the released ones.
 set -euo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -17,4 +19,5 @@ else
     exit 0
 fi
 "${buf[@]}" lint
-"${buf[@]}" breaking --against proto/surface/released/api.binpb
+"${buf[@]}" breaking --against proto/released.binpb
+[[ ${1:-} != release ]] || "${buf[@]}" build --exclude-source-info --output proto/released.binpb

@@ -59,7 +59,6 @@ forbid node/http/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,serv
 forbid chaos/base/Cargo.toml turmoil quorus-node-state
 forbid chaos/demo/Cargo.toml turmoil quorus-node-state
 forbid client/bench-options/Cargo.toml quorus-proto quorus-engine quorus-sdk quorus-node quorus-chaos tokio
-forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-language quorus-sdk quorus-node quorus-chaos
 forbid proto/rules/Cargo.toml tokio rand quorus
 forbid client/pods/Cargo.toml tokio rand quorus
 for manifest in client/Cargo.toml client/*/Cargo.toml; do
@@ -70,9 +69,9 @@ forbid chaos/sim/Cargo.toml quorus-executors
 for manifest in node/{tasks,base,request,state,access,cluster,leader,workers,service,automation,shared/*}/Cargo.toml; do
     forbid "$manifest" quorus-views
 done
-# The facades are only for the programs of users.
+# The facade is only for the programs of users.
 for manifest in {proto,raft,node,client,chaos,benches}/Cargo.toml {proto,node,node/shared,client,chaos}/*/Cargo.toml; do
-    forbid "$manifest" quorus-spec quorus-client
+    forbid "$manifest" quorus-client
 done
 
 folders() { # folders OPTION...: the folders of our crates in that `cargo tree`
@@ -87,7 +86,7 @@ done
 # An edit of an importer, an executor or a command must compile no crate of the node, nor its tests.
 users=$(folders --workspace --invert quorus-import --invert quorus-executors --invert quorus-cli)
 for folder in $users; do
-    [[ $folder != node* || $folder == node/spec ]] || complain "$folder: must not need client/import, client/executors or client/cli"
+    [[ $folder != node* ]] || complain "$folder: must not need client/import, client/executors or client/cli"
 done
 
 # Every worker in Rust compiles the library with all that it depends on.

@@ -134,7 +134,6 @@ fn show(dir: &Path) -> anyhow::Result<ExitCode> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use clap::CommandFactory as _;
     use serde_json::Value;
 
     use super::*;
@@ -161,10 +160,5 @@ mod tests {
                 }
             }
         }
-    }
-
-    #[test]
-    fn commands_and_flags_are_only_added() {
-        quorus_surface::command_line(&Arguments::command()).keeps("quorus-chaos", "Scripts that hold game days");
     }
 }

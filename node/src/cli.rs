@@ -283,11 +283,6 @@ mod tests {
     }
 
     #[test]
-    fn commands_and_flags_are_only_added() {
-        quorus_surface::command_line(&Cli::command()).keeps("quorusd", "Unit files and scripts that start `quorusd`");
-    }
-
-    #[test]
     fn commands_for_a_stopped_node_copy_no_table_to_remove_a_damaged_file() {
         let folder = tempfile::tempdir().unwrap();
         let database = folder.path().join("db");

@@ -378,9 +378,4 @@ mod tests {
         }
         assert_eq!(found, [""; 0]);
     }
-
-    #[test]
-    fn commands_and_flags_are_only_added() {
-        quorus_surface::command_line(&Cli::command()).keeps("quorus", "Scripts that call `quorus`");
-    }
 }

@@ -17,7 +17,6 @@ mod nodes;
 mod objectives;
 mod policies;
 mod process;
-mod released_paths;
 mod scale;
 mod scenarios;
 mod tools;

@@ -121,22 +121,6 @@ pub fn import(texts: &[(&str, &str)]) -> Vec<Imported> {
 
 /// Like [`import`]. The steps for `resource` and for artifacts in S3 or Git run in this image of Quorus.
 pub fn import_with(texts: &[(&str, &str)], image: &str) -> Vec<Imported> {
-    convert(texts, image, Refused::Part)
-}
-
-/// Like [`import`], but an obstacle refuses its whole document, and so those that need any of its templates.
-pub fn import_whole(texts: &[(&str, &str)]) -> Vec<Imported> {
-    convert(texts, IMAGE, Refused::Document)
-}
-
-/// What an obstacle refuses.
-#[derive(Clone, Copy, PartialEq)]
-enum Refused {
-    Part,
-    Document,
-}
-
-fn convert(texts: &[(&str, &str)], image: &str, refused: Refused) -> Vec<Imported> {
     let obstacles = Obstacles::default();
     let mut read: Vec<Document> = texts.iter().flat_map(|(name, text)| Document::all(name, text, &obstacles)).collect();
     read.iter_mut().enumerate().for_each(|(position, document)| document.position = position);
@@ -152,7 +136,7 @@ fn convert(texts: &[(&str, &str)], image: &str, refused: Refused) -> Vec<Importe
             None => {}
         }
     }
-    finish::all(&definitions, &read, &mut conversions, refused);
+    finish::all(&definitions, &read, &mut conversions);
     let imported = |(document, Conversion { mut result, obstacles }): (&Document, Conversion)| {
         let obstacles: Vec<Diagnostic> = obstacles::in_order(obstacles).into_iter().map(obstacles::shown).collect();
         result.notes = obstacles::in_order(result.notes);

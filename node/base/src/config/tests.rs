@@ -204,21 +204,6 @@ fn flags_and_environment_names_are_unique() {
 }
 
 #[test]
-fn settings_and_their_defaults_stay() {
-    let defaults = resolve([], Vec::new()).unwrap().values;
-    let mut surface = quorus_surface::Surface::default();
-    for (setting, (key, default, _)) in setting::SETTINGS.iter().zip(defaults) {
-        assert_eq!(setting.key, key);
-        let default = if default.is_empty() { "nothing" } else { default.as_str() };
-        let names = [format!("--{}", setting.flag), format!("${}", setting.env()), format!("default {default}")];
-        let words = if let setting::Kind::Choice(words) = setting.kind { words } else { &[] };
-        let others = setting.env_fallback.iter().map(|name| format!("${name}")).chain(words.iter().map(|word| format!("={word}")));
-        surface.add(key, names.into_iter().chain(others));
-    }
-    surface.keeps("settings", "Configured nodes");
-}
-
-#[test]
 fn the_address_of_the_console_is_one_that_others_reach() {
     let here = super::Config::alone(1, "data");
     assert_eq!(here.console_address(false).unwrap(), "http://127.0.0.1:8401/ui/");

@@ -7,7 +7,7 @@ use quorus_proto::v1::StepTemplate;
 use serde_json::Value;
 
 use super::each_use;
-use crate::argo::{Conversion, Refused, document::Document};
+use crate::argo::{Conversion, document::Document};
 
 /// The most mistakes that are named for one definition. Further ones mostly have the same cause.
 const MISTAKES_MAX: usize = 10;
@@ -58,10 +58,9 @@ fn errors(found: Vec<Diagnostic>) -> Vec<String> {
     found.into_iter().filter(Diagnostic::is_error).map(|found| found.message).collect()
 }
 
-pub(super) fn remove_invalid(documents: &[Document], conversions: &mut [Conversion], refused: Refused) {
+pub(super) fn remove_invalid(documents: &[Document], conversions: &mut [Conversion]) {
     let mut candidates = Vec::new();
     for (position, conversion) in conversions.iter_mut().enumerate() {
-        conversion.result.definitions.retain(|_| refused == Refused::Part || conversion.obstacles.is_empty());
         candidates.extend(conversion.result.definitions.iter_mut().map(|definition| Candidate::new(position, definition)));
     }
     // After the first round, only those are checked again that may have lost something that they need.
@@ -83,8 +82,7 @@ pub(super) fn remove_invalid(documents: &[Document], conversions: &mut [Conversi
             for why in mistakes.iter().take(MISTAKES_MAX) {
                 obstacles.push(*root.refusal(format!("{subject} would be invalid: {why}"), "write this definition by hand"));
                 result.notes.push(root.note(format!("{subject} is refused, and is not in this file")));
-                let part = if refused == Refused::Part { Part::of(&candidate.kind, &candidate.name) } else { Part::All };
-                removed.insert((candidate.position, part));
+                removed.insert((candidate.position, Part::of(&candidate.kind, &candidate.name)));
             }
         }
         let is_removed = |position: usize, kind: &str, name: &str| {

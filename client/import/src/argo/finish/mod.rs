@@ -12,10 +12,10 @@ use std::{
 use quorus_language::value_to_yaml;
 use serde_json::Value;
 
-use super::{Conversion, Imported, Outcome, Refused, definitions::Definitions, document::Document};
+use super::{Conversion, Imported, Outcome, definitions::Definitions, document::Document};
 
-pub(super) fn all(definitions: &Definitions<'_>, documents: &[Document], conversions: &mut [Conversion], refused: Refused) {
-    check::remove_invalid(documents, conversions, refused);
+pub(super) fn all(definitions: &Definitions<'_>, documents: &[Document], conversions: &mut [Conversion]) {
+    check::remove_invalid(documents, conversions);
     let mut limits = BTreeSet::new();
     for (document, Conversion { result, obstacles }) in documents.iter().zip(conversions.iter_mut()) {
         if !obstacles.is_empty() {

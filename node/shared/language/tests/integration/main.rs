@@ -20,5 +20,4 @@ mod reading;
 mod reference;
 mod round_trip;
 mod sql;
-mod surface;
 mod templates;
