@@ -1,4 +1,4 @@
-//! The contract: what clients and workers send, what nodes send each other, what is stored. No behaviour.
+//! The contract: what clients and workers send, what nodes send each other, what is stored.
 //!
 //! Generated from `proto/*.proto`, which are the reference. Fields and messages are only added, never changed: see the golden files of the
 //! crates that store them.
@@ -9,6 +9,7 @@
 // Generated code documents itself by the comments of the .proto files, and tonic's part of it has none.
 #![allow(clippy::doc_lazy_continuation, clippy::large_enum_variant, unreachable_pub)]
 
+pub mod time;
 mod unary;
 
 // Modules mirror the packages, since generated code refers from one to another by relative paths.
