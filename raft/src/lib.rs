@@ -7,6 +7,9 @@
 //! [`Group::read_barrier`] makes a read linearizable, [`Group::read_within`] makes it fresh enough.
 //! The state of a group consists of shards, and [`Group::split`] gives some of them to a new group.
 //!
+//! The protocol is that of openraft, because many groups in one process need its asynchronous storage, network and
+//! runtime.
+//!
 //! Invariants:
 //! - A proposal is answered only after a quorum has committed it (each replica with a real fsync)
 //!   and after this replica has applied it.

@@ -4,6 +4,8 @@
 //! The last line of the output is the verdict, and the exit code is 0 only if the verdict is clean.
 //! With `--open`, a clean verdict is followed by the [`showcase`].
 //! The demo stops its processes and deletes its folder, also after Ctrl-C.
+//!
+//! It is a program and no script, because its verdict must need nothing but the Rust toolchain.
 
 mod replacement;
 mod show;

@@ -1,7 +1,10 @@
-//! `quorus-sql`: executes the statements of the template `quorus/sql` in PostgreSQL, MySQL or SQLite (ADR 0147).
+//! `quorus-sql`: executes the statements of the template `quorus/sql` in PostgreSQL, MySQL or SQLite.
 //!
 //! It reads the template's parameters from stdin, as JSON. Each member of the answer is a result of its step. Started by hand, it
 //! prints the answer. What it says on stderr is the step's log.
+//!
+//! It is a program of its own, so that `quorus` compiles no driver. PostgreSQL does not use sqlx, which binds only
+//! binary values: a text could not be bound to a date or a decimal.
 //!
 //! - `address` reads `database`. `script` splits `sql` into statements with bound parameters, from the `tokens` of the dialect.
 //! - `postgres`, `mysql` and `sqlite` execute them. `answer` collects the rows, whose values are `cell`s.

@@ -2,6 +2,9 @@
 //!
 //! Only roles from grants and keys count. Roles from the claims of a token are only known during requests with that
 //! token.
+//!
+//! Stored claims would outlast the person's membership of a group. And asking the issuer at each firing would make runs
+//! depend on it.
 
 use quorus_node_request::wire::{errors, errors::reason};
 use quorus_node_state::system::owner_of;

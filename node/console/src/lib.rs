@@ -28,6 +28,9 @@
 //! It follows links with `data-swap` in the same way. Without scripts, links and forms work, a graph is a list, and pages
 //! have to be reloaded by hand.
 //!
+//! The node renders the pages, so a build needs no Node.js, and the console shares its words with the command line.
+//! Only graphs are laid out in the browser, which knows the size of the pane.
+//!
 //! Invariant: pages call only the API, never a store. Their calls pass the same layers as requests from the network.
 //! So access rules, permits and redaction apply to them.
 //! Invariant: links are relative, so a proxy can serve the console under any path.

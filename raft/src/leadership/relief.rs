@@ -3,6 +3,9 @@
 //! Such a leader still sends heartbeats, so no election would replace it. The rule runs with the heartbeats and touches
 //! no disk: each other task of the node may be stuck in a call. If the heartbeats are stuck, too, there is an election.
 //!
+//! The limit is relative. With a fixed one, the leadership would go round for ever if all disks are slow. The time to a
+//! commit is no measure either, because it also grows with the load.
+//!
 //! Invariant: if all disks are equally slow, no leadership moves.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -1,5 +1,8 @@
 //! Starts the tasks and threads of a node, so that none of them ends unnoticed. A lint forbids other ways.
 //!
+//! A task may be restartable only if its next start repairs whatever it has left half done. A task that hangs is not
+//! noticed.
+//!
 //! - [`Tasks::restartable`]: the task is started again, after a growing pause.
 //! - [`Tasks::vital`]: its end stops the node.
 //! - [`short`]: the work of one request or connection, which ends by itself.

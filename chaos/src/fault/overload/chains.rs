@@ -2,6 +2,9 @@
 //!
 //! Each run is a chain of tasks that do nothing. A worker in this process executes them, and so sees each run come to
 //! its end without any read. Each start is sent once. The runs are not part of the evidence.
+//!
+//! The other loads don't fit. `quorus bench` repeats a refused start, so its offered rate is unknown. The workload of
+//! game days records so much that it would take more of the machine than the cluster.
 
 use std::{
     collections::HashMap,

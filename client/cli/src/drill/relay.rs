@@ -6,6 +6,9 @@
 //! In a *survey*, one attempt runs at a time, and each record waits until the test systems were observed. That shows what
 //! each step changes.
 //!
+//! A proxy before the node would not see the built-in worker. And killing a worker can't aim at the moment between an
+//! effect and its record.
+//!
 //! Invariants:
 //! - The messages of a worker reach the node in their order.
 //! - No step with `on_crash: fail` is executed more often than in the clean run.

@@ -1,4 +1,7 @@
 //! `quorus policies check`: says what policies would deny in past runs, in stored workflows, and in files of workflows.
+//!
+//! The client judges, with the values that the API shows to its caller. If nodes judged, conditions could be used to
+//! guess hidden values.
 
 use indicatif::ProgressBar;
 use quorus_engine::{Policy, PolicyPoint, PolicySubject};

@@ -1,4 +1,8 @@
-//! Converts the definitions of Argo Workflows (ADR 0118).
+//! Converts the definitions of Argo Workflows.
+//!
+//! People can't review each converted line, and a workflow that does nearly the same is found out in production. So the
+//! importer keeps the meaning, or refuses. It converts once, because a second language would burden policies, tests and
+//! the console.
 //!
 //! Invariant: each field of a definition is converted, or is named in a note because it does not change the result. With any other
 //! field, the workflow or the shared template that needs it is refused.

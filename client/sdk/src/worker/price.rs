@@ -1,6 +1,8 @@
 //! The price of a worker's time, which the worker adds to the usage of its attempts.
 //!
 //! Each report of usage is an event in the run's history. So the time between two reports grows with the attempt.
+//!
+//! The cluster has no prices, because two workers of one queue can cost different amounts.
 
 use std::{future::Future, pin::pin, str::FromStr, time::Duration};
 

@@ -1,5 +1,8 @@
-//! Batches on the stream of a worker (ADR 0101). They exist only on the wire: sessions send and take single messages,
+//! Batches on the stream of a worker. They exist only on the wire: sessions send and take single messages,
 //! in the same order.
+//!
+//! They are for the Python library: `grpcio` passes each message between its threads, which costs more than a short
+//! task.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Triggers with `after`: each end of a run is an event (ADR 0117).
+//! Triggers with `after`: each end of a run is an event.
 //!
 //! The leader of a shard stores a notice with the end, and removes it when the event has had its effect. Until then the run is
 //! kept, because the event is read from its history. If the leader dies in between, the next one repeats the request, which is

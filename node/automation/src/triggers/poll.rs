@@ -1,8 +1,10 @@
-//! Triggers with `poll`: a workflow fetches the events (ADR 0117).
+//! Triggers with `poll`: a workflow fetches the events.
 //!
 //! The leader of group 0 starts its run with the stored cursor, waits for its end, and gives the events their effect in their order.
 //! Only then does it store the new cursor. The request id of the run has the number of the poll, so a new leader finds the same run, and
 //! repeats the same requests. All polls of a trigger have one run id, so they never overlap.
+//!
+//! A poll is a run so that it has secrets, retries, policies and logs, and the node needs no client for any broker.
 
 use quorus_engine::ENCRYPTED_MARKER;
 use quorus_node_base::tasks::Restartable;

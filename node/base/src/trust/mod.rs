@@ -6,6 +6,8 @@
 //! `members::Keeper` makes this node follow that. Certificates can also come from files of the
 //! operator ([`files`]), and the root from [`credentials`] that were made before the cluster.
 //!
+//! No single node signs for all, because certificates would expire while it is gone.
+//!
 //! Invariants:
 //! - A node without a certificate behaves as if this module did not exist, and encrypts nothing.
 //! - A certificate of another trust domain never identifies a node of this cluster.

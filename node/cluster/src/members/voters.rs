@@ -1,4 +1,6 @@
 //! Chooses the nodes that vote in group 0.
+//!
+//! Three nodes vote instead of five if three survive the loss of more places.
 
 use std::collections::BTreeSet;
 

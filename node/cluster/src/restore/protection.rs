@@ -2,6 +2,9 @@
 //!
 //! A held cluster can be read. So the mode of security and the access rules must be right before the node serves. Other
 //! later changes, such as the rules of a secret, take effect only after the release. The report lists them.
+//!
+//! The rules at the end of the backup are not taken as they are, because a thief may have added keys. The new cluster
+//! gives only the rights that both states give.
 
 use bytes::Bytes;
 use quorus_node_base::trust::{self, FROM_FILES, KeptRoot, Security};

@@ -3,6 +3,8 @@
 //! gRPC libraries refuse messages above a limit, which is 4 MiB unless the program sets another
 //! one. A caller that accepts larger messages says so in the metadata entry
 //! [`MAX_MESSAGE_METADATA`]; all others get at most the default size.
+//!
+//! It is metadata and no field of requests, so that no method can forget it.
 
 use prost::Message;
 use quorus_proto::MAX_MESSAGE_METADATA;

@@ -1,10 +1,12 @@
 //! Redrives an item that has failed for good: after its run has ended, a new run executes the item
-//! again. The item's run is the parent of the new one (ADR 0025).
+//! again. The item's run is the parent of the new one.
 //!
 //! The id and the uid of the new run follow from the item, so a repeated request finds the same
 //! run. If that run is active, nothing happens; if it failed, it is retried. The item stays a dead
 //! letter until the new run has succeeded, and its end was delivered to the parent (see
 //! [`children`]).
+//!
+//! The parent is not opened again, because others may have acted on its outcome.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The place of a child run below the runs that started it: how deep it is, and whose stop reaches it (ADR 0059).
+//! The place of a child run below the runs that started it: how deep it is, and whose stop reaches it.
 
 use crate::{OnParentClose, Phase, Plan, PlannedKind, RunHead, RunInfo, RunStatus, RunUid, StepId, goes_forward};
 

@@ -3,6 +3,8 @@
 //! `[group]'S'[uid][step]` -> `log.StepState`. Written by each event of the step, lives as long as
 //! the run is kept. A pending step has no key. A large input or output is a value of the run, see
 //! `payload.rs`.
+//!
+//! The history would give the same states. But each new leader and each read of a run would have to fold all of it.
 
 use std::ops::ControlFlow;
 

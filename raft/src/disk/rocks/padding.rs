@@ -7,6 +7,9 @@
 //! took, and keep later ones. [`super::holes`] prevents that.
 //!
 //! Padding is only an optimisation. If it fails, the log grows with each write.
+//!
+//! RocksDB's `recycle_log_file_num` would do the same, but then it refuses unlogged writes, which the state of shards
+//! needs.
 
 use std::{
     fs::{self, File},

@@ -1,4 +1,4 @@
-//! Two pipelines prune one set across namespaces (ADR 0135). A namespace that was applied apart, and a workflow in use, must stay.
+//! Two pipelines prune one set across namespaces. A namespace that was applied apart, and a workflow in use, must stay.
 //!
 //! A commit whose answer was lost may be applied at any later time. So each round has its own set and namespaces, and only the
 //! answers are judged: what they keep is the same after any repetition of earlier commits.

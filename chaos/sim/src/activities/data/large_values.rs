@@ -1,4 +1,4 @@
-//! Runs pass texts from step to step whose sizes are around and above that from which a value is stored once (ADR 0121).
+//! Runs pass texts from step to step whose sizes are around and above that from which a value is stored once.
 //!
 //! I1 and I3 compare the history with what clients and workers had. The driver reads the state of each run back for I29.
 

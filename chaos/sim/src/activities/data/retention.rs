@@ -1,6 +1,6 @@
 //! Runs are removed seconds after their end, or are purged. Other activities take part with [`field`] and [`purge`].
 //!
-//! Replicas delete eight or more neighbouring runs as a range (ADR 0122). So the driver starts such a series in one shard, lets it
+//! Replicas delete eight or more neighbouring runs as a range. So the driver starts such a series in one shard, lets it
 //! end at one time, and puts runs that stay before and behind it.
 
 use std::sync::Arc;

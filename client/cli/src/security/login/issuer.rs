@@ -1,5 +1,8 @@
 //! Requests to an OIDC issuer: logins with the device flow (RFC 8628) and PKCE (RFC 7636), the renewal of tokens,
 //! and their revocation (RFC 7009).
+//!
+//! The crate `oauth2` 5.0 would save no code. It has no discovery, no ID tokens and no PKCE in the device flow. Its
+//! errors lack the HTTP status, which tells a busy issuer from one that refuses.
 
 use std::{error::Error as _, time::Duration};
 

@@ -2,6 +2,9 @@
 //!
 //! Older revisions begin with the handshake `initialize`. From 2026-07-28 on, each request names its revision instead.
 //! No answer depends on an earlier message, so the server has no state.
+//!
+//! The official library `rmcp` would add eight crates to each build, for five requests and one notification. So each
+//! new revision of the protocol is our work.
 
 use serde_json::{Value, json};
 

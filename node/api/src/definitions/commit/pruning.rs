@@ -1,4 +1,7 @@
-//! Decides which of the members that a commit lacks are deleted, and says why the others stay (ADR 0135).
+//! Decides which of the members that a commit lacks are deleted, and says why the others stay.
+//!
+//! Two pipelines may give their sets the same name. So a commit prunes a namespace that it lacks only if that was last
+//! committed together with one that it has. In doubt, members stay with a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 

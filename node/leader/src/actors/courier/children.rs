@@ -2,7 +2,7 @@
 //!
 //! A cancellation goes from each run to its children, one level after the other. A recursion starts new levels just as
 //! fast, so the cancellation would never reach the last one. Therefore the start of a deep child run waits while the
-//! highest run above it is stopped (ADR 0059).
+//! highest run above it is stopped.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

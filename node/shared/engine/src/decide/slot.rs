@@ -2,8 +2,7 @@
 //! see [`crate::Owed`]. The answers arrive as commands.
 //!
 //! A run holds its slot from its start to its end. A run that is reopened after its end has
-//! released the slot. It waits for a new one before it does anything, forward or backward (ADR
-//! 0022).
+//! released the slot. It waits for a new one before it does anything, forward or backward.
 
 use serde_json::Value;
 

@@ -3,6 +3,8 @@
 //! The worker lists the members that it had to cut or leave out under `incomplete`. An expression that reads such a member,
 //! or the whole output, fails. Otherwise, the next step would silently work with a part of the data. A workflow allows the
 //! cut if one of its expressions reads the step's `stdout_truncated` or `stderr_truncated`.
+//!
+//! The command's own step succeeds, because its work is done, and most long output is never read.
 
 use serde_json::Value;
 

@@ -3,6 +3,9 @@
 //! The estimate of `cost` needs the sizes of all values beforehand. Those of `range(input.n)` or `json.decode(text)` are not known
 //! then. So an expression that calls an extension is rewritten: each value passes the meter on its way into an operation.
 //!
+//! Other expressions keep the estimate: the meter would slow each step down, and a stored expression could begin to
+//! fail.
+//!
 //! The meter counts bytes, and a round counts as [`BYTES_PER_ROUND`]. It charges:
 //!
 //! - for a value that was just built, its bytes;

@@ -1,7 +1,10 @@
 //! Finds workflows that start themselves, directly or through others, with nothing that ends it.
 //!
 //! A child run is below its parent, so `max_depth` ends a recursion of children. A run that an `emit` step starts has depth 0,
-//! so only an `if` ends a circle that has such a step (ADR 0099).
+//! so only an `if` ends a circle that has such a step.
+//!
+//! The depth is not counted across `emit`, because a long-lived workflow continues in this way. An hourly chain would
+//! reach `max_depth` after six weeks.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::iter::successors;

@@ -1,6 +1,6 @@
 //! Texts that tell people what an entry of a run is about: the name of an item, and the description of an approval.
 //!
-//! They follow from the plan and from values that the run has recorded, and are made when somebody reads them (ADR 0058).
+//! They follow from the plan and from values that the run has recorded, and are made when somebody reads them.
 //! No decision depends on them.
 
 use std::cell::{Cell, RefCell};

@@ -1,5 +1,8 @@
 //! The search index: finds runs by their id, their parent, a label or a search value. Since format 5.
 //!
+//! The keys are written in the same batch as the run, so a search never disagrees with the runs. Words have no index,
+//! which would cost tens of keys for each run. They are searched in the list entries.
+//!
 //! - `[group]'2'[namespace 0][field][name 0][value 0][reversed start time][uid]` -> nothing, as long as the run is kept.
 //! - `[group]'3'` -> the [`Coverage`], one byte.
 //!

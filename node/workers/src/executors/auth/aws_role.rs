@@ -1,4 +1,7 @@
-//! Assumes a role with AWS STS, by an access key or by a web identity (ADR 0148).
+//! Assumes a role with AWS STS, by an access key or by a web identity.
+//!
+//! The SDK of AWS is not used. It looks for credentials of the machine, and its requests would pass none of our checks
+//! of addresses.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,7 @@
-//! The credentials of requests: addresses with secrets, and the `auth` of `http` steps (ADR 0116).
+//! The credentials of requests: addresses with secrets, and the `auth` of `http` steps.
+//!
+//! The executor makes them, because expressions can't compute with secrets. Tokens stay in its memory, so they are in
+//! no history and no backup. The node's own cloud role is never used: each author of a workflow would get its rights.
 //!
 //! Invariant: what is derived from a secret, such as a token, is masked like the secret.
 

@@ -1,4 +1,4 @@
-//! A blocked function waits for other code: it is tried again and again, and no try counts as a failure (ADR 0146).
+//! A blocked function waits for other code: it is tried again and again, and no try counts as a failure (ADR 0119).
 
 use crate::{
     Failure, Millis, Outcome, StepState, StepStatus,

@@ -1,4 +1,4 @@
-//! A function without an end begins again with a new input. It stays in its run, so no signal has to move (ADR 0146).
+//! A function without an end begins again with a new input. It stays in its run, so no signal has to move (ADR 0119).
 //!
 //! Invariant: the state of the run does not grow with the rounds.
 
