@@ -72,7 +72,7 @@ pub fn read(text: &str) -> (Option<Experiment>, Findings) {
 
 /// Reads an experiment from a file.
 pub fn read_file(path: &Path) -> (Option<Experiment>, Findings) {
-    match std::fs::read_to_string(path) {
+    match quorus_secrets::read_text(path) {
         Ok(text) => read(&text),
         Err(wrong) => {
             let message = format!("can't read the file: {wrong}");

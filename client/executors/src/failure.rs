@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorus_sdk::{Output, TaskContext, TaskError};
-use quorus_secrets::Cut;
+use quorus_secrets::{Cut, decode_text};
 use serde::Deserialize;
 
 use super::{capture::Capture, script::STOPPED_AT};
@@ -49,15 +49,16 @@ impl Named {
     }
 
     fn parse(path: &Path) -> Result<Self, String> {
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         // To open a pipe would block.
         if path.is_file() {
-            let read = |file: File| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text);
+            let read = |file: File| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
             File::open(path).and_then(read).map_err(|error: io::Error| error.to_string())?;
         }
-        if text.len() as u64 > FILE_BYTES_MAX {
+        if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(format!("it has more than {FILE_BYTES_MAX} bytes"));
         }
+        let text = decode_text(&bytes).map_err(|why| why.to_string())?;
         if text.trim().is_empty() {
             return Ok(Self::default());
         }

@@ -10,6 +10,7 @@ use std::{
 
 use quorus_rules::PayloadFault;
 use quorus_sdk::{TaskContext, TaskError};
+use quorus_secrets::decode_text;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
@@ -150,23 +151,9 @@ pub(super) fn read(paths: &BTreeMap<String, PathBuf>, links: Links) -> Contents 
         let mut bytes = Vec::new();
         File::open(real).and_then(|file| file.take(room as u64 + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
         room = room.checked_sub(bytes.len()).ok_or(TOO_LARGE)?;
-        text(bytes).map(Some).ok_or_else(|| "is not text in UTF-8; pass such data in `files`".to_owned())
+        decode_text(&bytes).map(Some).map_err(|why| format!("{}; save it as UTF-8, or pass such data in `files`", why.cause()))
     };
     paths.iter().map(|(name, path)| (name.clone(), one(path))).collect()
-}
-
-/// Reads UTF-8, or what a byte-order mark names.
-fn text(bytes: Vec<u8>) -> Option<String> {
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| match rest.as_chunks() {
-        (pairs, []) => String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>()).ok(),
-        _ => None,
-    };
-    match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    }
 }
 
 /// The files of a command's results on this machine, as they were before it began.
@@ -224,6 +211,7 @@ mod tests {
             (json!({}), None, "OutputMissing: the command has not written $QUORUS_RESULTS/a"),
             (json!({"json": true}), Some(&b"{s3cret"[..]), "InvalidResult: the result `a` is not JSON"),
             (json!({}), Some(b"\xe9"), "InvalidResult: the result `a` is not text"),
+            (json!({}), Some(b"o\0k\0"), "InvalidResult: the result `a` has NUL characters"),
             (json!({}), Some(&vec![b'a'; RESULTS_BYTES_MAX + 1]), "InvalidResult: the result `a` is too large"),
         ] {
             let error = values(wanted, content).unwrap_err();

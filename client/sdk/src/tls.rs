@@ -73,7 +73,7 @@ pub(crate) fn connector(given: Option<Arc<dyn Connect>>, encrypted: bool) -> Res
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, Error> {
-    quorus_secrets::read_pem(file).map_err(|error| Error::Tls(format!("can't read {}: {error}", file.display())))
+    quorus_secrets::read_text(file).map(String::into_bytes).map_err(|error| Error::Tls(format!("can't read {}: {error}", file.display())))
 }
 
 fn unusable(file: &Path, error: &quorus_tls::Error) -> Error {

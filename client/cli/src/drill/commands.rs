@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_secrets::{Mask, is_secret_variable};
+use quorus_secrets::{Mask, is_secret_variable, read_file};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     process::{Child, Command},
@@ -133,7 +133,7 @@ impl<'a> Systems<'a> {
         let of_variables =
             std::env::vars_os().filter(|(name, _)| is_secret_variable(name)).filter_map(|(_, value)| value.into_string().ok());
         let files = secrets.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
-        let values: Vec<String> = of_variables.chain(files.flat_map(|file| std::fs::read_to_string(file.path()))).collect();
+        let values: Vec<String> = of_variables.chain(files.flat_map(|file| read_file(&file.path(), None))).collect();
         Self { settings, mask: Mask::new(values.iter().map(|value| value.trim_end())), of_reset: None, other: None, is_changed: false }
     }
 

@@ -87,7 +87,7 @@ impl Contexts {
     pub(crate) fn load() -> Result<Self, Failure> {
         let Some(path) = path() else { return Ok(Self::default()) };
         let text = match fs::read(&path) {
-            Ok(bytes) => read::text(bytes, &format!("`{}`", path.display()))?,
+            Ok(bytes) => read::text(&bytes, &format!("`{}`", path.display()))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(Failure::error(format!("can't read `{}`: {error}", path.display()))),
         };

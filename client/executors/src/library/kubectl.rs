@@ -145,7 +145,7 @@ async fn act(context: &str, given: &Action) -> Result<Vec<Value>, Failure> {
         (None, false) => write(&own, &text).map(|()| Some(own))?,
     };
     let has_kind = |file: &Path| {
-        std::fs::read_to_string(file)
+        quorus_secrets::read_text(file)
             .is_ok_and(|text| serde_saphyr::from_str::<Value>(&text).is_ok_and(|object| object["kind"].is_string()))
     };
     let mut words = given.words(file.as_deref(), file.as_deref().is_some_and(|file| given.action == "patch" && has_kind(file)));

@@ -102,9 +102,7 @@ impl Encryption {
     /// Reads keys from a file, see [`Encryption::from_text`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, EncryptionError> {
         let path = path.as_ref();
-        let unusable = |why: String| EncryptionError::Keys(format!("{}: {why}", path.display()));
-        let bytes = read_file(path, None).map_err(|error| unusable(error.to_string()))?;
-        let text = String::from_utf8(bytes).map_err(|_| unusable("it is not text".to_owned()))?;
+        let text = read_file(path, None).map_err(|why| EncryptionError::Keys(format!("{}: {why}", path.display())))?;
         Self::from_text(&text)
     }
 

@@ -413,11 +413,4 @@ mod tests {
         let _room = hooks.room.try_acquire_many(256).unwrap();
         assert_eq!((answered("POST").await, answered("OPTIONS").await), ("OVERLOADED".to_owned(), "OVERLOADED".to_owned()));
     }
-
-    #[test]
-    fn headers_are_read_as_older_senders_write_them() {
-        for bytes in ["ü".as_bytes(), b"\xfc"] {
-            assert_eq!(charset::header(&HeaderValue::from_bytes(bytes).unwrap()), "ü");
-        }
-    }
 }

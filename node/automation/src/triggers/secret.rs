@@ -79,7 +79,7 @@ pub(crate) async fn read(source: &SecretSource, folder: Option<&Path>) -> Result
             let (file, folder) = (PathBuf::from(path), folder.map(Path::to_owned));
             let read = tokio::task::spawn_blocking(move || read_file(&file, folder.as_deref())).await;
             let read = read.unwrap_or_else(|error| Err(FileError::Io(error.into())));
-            (read.map_err(|source| SecretError::NoFile { path: path.clone(), source })?, path)
+            (read.map_err(|source| SecretError::NoFile { path: path.clone(), source })?.into_bytes(), path)
         }
         None => return Err(SecretError::NoSource),
     };
@@ -116,5 +116,8 @@ mod tests {
             std::fs::write(&path, saved).unwrap();
             assert_eq!(read(&path, None).await.unwrap(), b"s3cret", "{saved:?}");
         }
+        std::fs::write(&path, b"s\0e\0").unwrap();
+        let unmarked = read(&path, None).await.unwrap_err();
+        assert!(matches!(unmarked, SecretError::NoFile { source: FileError::NotText(_), .. }), "{unmarked:?}");
     }
 }

@@ -23,8 +23,8 @@ impl Files {
     /// Reads the files. Fails while they are being replaced one by one, because then the key does not belong to the
     /// certificate.
     pub(super) fn read(&self) -> Result<(Identity, Vec<CertificateDer<'static>>), Error> {
-        let read = |path: &Path| quorus_secrets::read_pem(path).map_err(|source| Error::File { path: path.to_owned(), source });
-        let identity = Identity { chain: certificates(&read(&self.cert)?)?, key: private_key(&read(&self.key)?)? };
-        Ok((identity, certificates(&read(&self.ca)?)?))
+        let read = |path: &Path| quorus_secrets::read_text(path).map_err(|source| Error::File { path: path.to_owned(), source });
+        let identity = Identity { chain: certificates(read(&self.cert)?.as_bytes())?, key: private_key(read(&self.key)?.as_bytes())? };
+        Ok((identity, certificates(read(&self.ca)?.as_bytes())?))
     }
 }

@@ -10,6 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::{NotText, text_file::decode_joined};
+
 /// Maximum size of a secret's file in bytes. This is enough for a chain of certificates.
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -28,15 +30,18 @@ pub enum FileError {
     /// The file is not in the folder where it must be.
     #[error("it does not lie in {}, where such files must be", .0.display())]
     Outside(PathBuf),
+    /// The file has another encoding, or is damaged.
+    #[error(transparent)]
+    NotText(#[from] NotText),
 }
 
-/// Reads a regular file of at most [`FILE_BYTES_MAX`] bytes, without its byte-order mark. If
+/// Reads a regular file of at most [`FILE_BYTES_MAX`] bytes as text, without byte-order marks. If
 /// `within` is set, the file must be in this folder after all links are followed. This function
 /// blocks.
 ///
 /// # Errors
 /// Fails if the file does not meet these conditions or can't be read.
-pub fn read_file(path: &Path, within: Option<&Path>) -> Result<Vec<u8>, FileError> {
+pub fn read_file(path: &Path, within: Option<&Path>) -> Result<String, FileError> {
     let Some(folder) = within else { return read(path) };
     match read_within(path, folder) {
         // Try again. Kubernetes updates a secret by switching a link to a new folder and removing
@@ -46,12 +51,12 @@ pub fn read_file(path: &Path, within: Option<&Path>) -> Result<Vec<u8>, FileErro
     }
 }
 
-fn read_within(path: &Path, folder: &Path) -> Result<Vec<u8>, FileError> {
+fn read_within(path: &Path, folder: &Path) -> Result<String, FileError> {
     let real = path.canonicalize()?;
     if real.starts_with(folder.canonicalize()?) { read(&real) } else { Err(FileError::Outside(folder.to_owned())) }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+fn read(path: &Path) -> Result<String, FileError> {
     let check = |found: fs::Metadata| {
         if !found.is_file() {
             Err(FileError::NotRegular)
@@ -69,24 +74,7 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let mut bytes = Vec::new();
     // The reported size can be wrong: some system files report zero, and others grow.
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX { Err(FileError::TooLarge) } else { Ok(without_mark(bytes)) }
-}
-
-/// Removes the byte-order mark that some editors and shells write before a text. UTF-16 becomes
-/// UTF-8.
-fn without_mark(bytes: Vec<u8>) -> Vec<u8> {
-    if let Some(text) = bytes.strip_prefix(b"\xef\xbb\xbf") {
-        return text.to_vec();
-    }
-    let (unit, units): (fn([u8; 2]) -> u16, _) = match bytes.as_slice() {
-        [0xff, 0xfe, units @ ..] => (u16::from_le_bytes, units),
-        [0xfe, 0xff, units @ ..] => (u16::from_be_bytes, units),
-        _ => return bytes,
-    };
-    // A key of random bytes may start with the same bytes. Such a key is unlikely to be ASCII in
-    // the rest, and is returned unchanged.
-    let ascii = |pair: &[u8]| u8::try_from(unit([*pair.first()?, *pair.get(1)?])).ok().filter(u8::is_ascii);
-    units.chunks(2).map(ascii).collect::<Option<Vec<u8>>>().unwrap_or(bytes)
+    if bytes.len() as u64 > FILE_BYTES_MAX { Err(FileError::TooLarge) } else { Ok(decode_joined(&bytes)?) }
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -109,7 +97,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
         fs::write(path("secret"), "s3cret").unwrap();
-        assert_eq!(read_file(&path("secret"), None).unwrap(), b"s3cret");
+        assert_eq!(read_file(&path("secret"), None).unwrap(), "s3cret");
         fs::write(path("full"), vec![b'x'; 64 * 1024]).unwrap();
         assert_eq!(read_file(&path("full"), None).unwrap().len(), 64 * 1024);
         fs::write(path("large"), vec![b'x'; 64 * 1024 + 1]).unwrap();
@@ -123,23 +111,6 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_a_secret() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("secret");
-        let utf_16 = |unit: fn(u16) -> [u8; 2]| "\u{feff}s3cret\r\n".encode_utf16().flat_map(unit).collect::<Vec<_>>();
-        let key = [0xff, 0xfe, 0x7a, 0x91, 0x03];
-        for (saved, secret) in [
-            ("\u{feff}s3cret\r\n".as_bytes().to_vec(), b"s3cret\r\n".as_slice()),
-            (utf_16(u16::to_le_bytes), b"s3cret\r\n"),
-            (utf_16(u16::to_be_bytes), b"s3cret\r\n"),
-            (key.to_vec(), &key),
-        ] {
-            fs::write(&path, &saved).unwrap();
-            assert_eq!(read_file(&path, None).unwrap(), secret, "{saved:?}");
-        }
-    }
-
-    #[test]
     fn a_folder_bounds_where_links_lead_and_mounts_of_kubernetes_work() {
         let folder = tempfile::tempdir().unwrap();
         let (mount, outside) = (folder.path().join("mount"), folder.path().join("outside"));
@@ -149,10 +120,10 @@ mod tests {
         symlink("..data/hook", mount.join("hook")).unwrap();
         fs::write(&outside, "other").unwrap();
         symlink(&outside, mount.join("away")).unwrap();
-        assert_eq!(read_file(&mount.join("hook"), Some(&mount)).unwrap(), b"s3cret");
+        assert_eq!(read_file(&mount.join("hook"), Some(&mount)).unwrap(), "s3cret");
         for elsewhere in [&outside, &mount.join("away"), &mount.join("../outside")] {
             assert!(matches!(read_file(elsewhere, Some(&mount)), Err(FileError::Outside(_))), "{}", elsewhere.display());
-            assert_eq!(read_file(elsewhere, None).unwrap(), b"other");
+            assert_eq!(read_file(elsewhere, None).unwrap(), "other");
         }
     }
 }

@@ -8,7 +8,8 @@
 //!
 //! - [`Secrets`] finds the values in the environment of the process, in files, or in Vault.
 //! - [`read_file`] reads these files, and those that triggers name.
-//! - [`read_text`] and [`read_pem`] read the files with tokens, keys and settings that a program is started with.
+//! - [`read_text`] reads the files with tokens, keys and settings that a program is started with.
+//! - [`decode_text`] has the one rule by which these and all other files become text.
 //! - [`Resolved`] has the values of one attempt. It inserts them at the markers in the task's
 //!   input, and masks them in all reports of the attempt.
 //!
@@ -37,7 +38,7 @@ pub use mask::{Cut, MASK, Mask};
 pub use place::{SecretLocation, is_secret_variable};
 pub use provider::{Secrets, Unavailable, variable};
 pub use resolved::Resolved;
-pub use text_file::{read_pem, read_text};
+pub use text_file::{NotText, decode_text, read_text};
 
 /// The marker that stands for a secret in a rendered template.
 pub fn marker(name: &str) -> String {

@@ -134,11 +134,10 @@ impl Secrets {
         let folder = self.folder.as_ref().ok_or_else(|| format!("{instead}configure a folder of secrets"))?;
         let path = folder.join(name);
         let shown = path.display();
-        let bytes = read_file(&path, None).map_err(|error| match error {
+        let mut value = read_file(&path, None).map_err(|error| match error {
             FileError::Io(error) => format!("{instead}write {shown} ({error})"),
             other => format!("{shown} can't be used: {other}"),
         })?;
-        let mut value = String::from_utf8(bytes).map_err(|_| format!("{shown} can't be used: it is not text in UTF-8; save it as such"))?;
         // Remove the line break that an editor or `echo` adds.
         if value.ends_with('\n') {
             value.pop();

@@ -1,74 +1,78 @@
-//! Reads the small text files that people hand to a program: tokens, keys, certificates and settings.
+//! Turns the bytes of a file into text: definitions, inputs, settings, secrets, keys, certificates and the results of commands.
 //!
-//! Editors and shells of Windows write a byte-order mark, and often UTF-16. Unlike [`crate::read_file`], these functions
-//! also read pipes, because the person who starts the program chooses the path.
+//! A file is UTF-8, or begins with the byte-order mark of UTF-8 or UTF-16. `client/conformance/vectors/text.json` has the cases.
+//!
+//! Invariant: no encoding is guessed, and no byte is replaced. Both could change a value unnoticed.
 
 use std::{fs, io, path::Path};
 
-/// The byte-order mark in UTF-8.
-const MARK: &[u8] = "\u{feff}".as_bytes();
+/// Why bytes are not text. It has nothing of the content, which may be secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it {}; save it as UTF-8", self.cause())]
+pub enum NotText {
+    /// Some bytes are no character.
+    Malformed {
+        /// The name of the encoding in which they were read.
+        encoding: &'static str,
+        /// The line with the first of them, from 1.
+        line: usize,
+    },
+    /// UTF-32, and UTF-16 without a mark, can be valid UTF-8. Only these characters tell them from a text.
+    Nul,
+}
 
-/// Reads a text in UTF-8 or UTF-16, without byte-order marks.
+impl NotText {
+    /// The cause without the remedy. It continues a sentence that begins with the name of the bytes.
+    pub fn cause(self) -> String {
+        match self {
+            Self::Malformed { encoding, line } => format!("is not text in {encoding} (line {line})"),
+            Self::Nul => "has NUL characters, as UTF-32 and UTF-16 without a byte-order mark do".to_owned(),
+        }
+    }
+}
+
+/// Decodes UTF-8, or what a byte-order mark names. That mark is removed, and nothing else is changed.
 ///
 /// # Errors
-/// If the file can't be read, or has another encoding.
+/// If the bytes are anything else.
+pub fn decode_text(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if text.contains('\0') {
+        return Err(NotText::Nul);
+    }
+    if is_malformed {
+        let valid = text.chars().take_while(|character| *character != char::REPLACEMENT_CHARACTER);
+        let line = 1 + valid.filter(|character| *character == '\n').count();
+        return Err(NotText::Malformed { encoding: encoding.name(), line });
+    }
+    Ok(text.into_owned())
+}
+
+/// Like [`decode_text`], for files that people join, such as certificates. Each of them has brought its mark.
+pub(crate) fn decode_joined(bytes: &[u8]) -> Result<String, NotText> {
+    let text = decode_text(bytes)?;
+    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
+}
+
+/// Reads a text without its byte-order marks.
+///
+/// Unlike [`crate::read_file`], this also reads a pipe, because the person who starts the program chooses the path.
+///
+/// # Errors
+/// If the file can't be read, or is [`NotText`].
 pub fn read_text(path: &Path) -> io::Result<String> {
-    String::from_utf8(read_pem(path)?).map_err(|_| not_text())
-}
-
-/// Like [`read_text`], but leaves other encodings as they are. A PEM file may have any bytes between its sections.
-///
-/// # Errors
-/// If the file can't be read, or is damaged UTF-16.
-pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    let bytes = from_utf_16(fs::read(path)?).ok_or_else(not_text)?;
-    // If several files were joined, each has brought its mark.
-    Ok(bytes.split_inclusive(|byte| *byte == b'\n').flat_map(|line| line.strip_prefix(MARK).unwrap_or(line)).copied().collect())
-}
-
-/// Converts UTF-16 to UTF-8, and returns other bytes unchanged. `None` if the UTF-16 is damaged.
-fn from_utf_16(bytes: Vec<u8>) -> Option<Vec<u8>> {
-    // Without a mark, the zero byte of the first character tells the order. That character is ASCII in all these files.
-    let unit: fn([u8; 2]) -> u16 = match bytes.as_slice() {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => u16::from_be_bytes,
-        _ => return Some(bytes),
-    };
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    text.ok().filter(|_| rest.is_empty()).map(String::into_bytes)
-}
-
-fn not_text() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "it is no text in UTF-8 or UTF-16; save it as UTF-8")
+    decode_joined(&fs::read(path)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn file_with(bytes: &[u8]) -> tempfile::NamedTempFile {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), bytes).unwrap();
-        file
-    }
-
     #[test]
-    fn a_text_is_the_same_however_it_was_saved() {
-        let text = "# Grüße\r\ntoken\r\n";
-        for saved in [text.to_owned(), format!("\u{feff}{text}"), "\u{feff}# Grüße\r\n\u{feff}token\r\n".to_owned()] {
-            let utf_16 = |unit: fn(u16) -> [u8; 2]| saved.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
-            for bytes in [saved.clone().into_bytes(), utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes)] {
-                assert_eq!(read_text(file_with(&bytes).path()).unwrap(), text, "{bytes:02x?}");
-            }
-        }
-    }
-
-    #[test]
-    fn another_encoding_is_refused_except_between_the_sections_of_pem() {
-        let latin_1 = file_with(b"Gr\xfc\xdfe\n");
-        assert!(read_text(latin_1.path()).unwrap_err().to_string().contains("save it as UTF-8"));
-        assert_eq!(read_pem(latin_1.path()).unwrap(), b"Gr\xfc\xdfe\n");
-        assert!(read_pem(file_with(b"\xff\xfea").path()).is_err());
+    fn a_message_has_the_cause_and_the_remedy() {
+        let message = |bytes: &[u8]| decode_text(bytes).unwrap_err().to_string();
+        assert_eq!(message(b"a: b\r\nname: Gr\xfc\xdfe\r\n"), "it is not text in UTF-8 (line 2); save it as UTF-8");
+        assert_eq!(message(b"\xff\xfea"), "it is not text in UTF-16LE (line 1); save it as UTF-8");
+        assert_eq!(message(b"\xe4\0"), "it has NUL characters, as UTF-32 and UTF-16 without a byte-order mark do; save it as UTF-8");
     }
 }

@@ -2,11 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on says so by panicking")]
 
+use data_encoding::HEXLOWER;
 use quorus_proto::v1::Task;
-use quorus_secrets::{Resolved, Secrets};
+use quorus_secrets::{Resolved, SecretLocation, Secrets, read_text};
 use serde_json::Value;
 
 const VECTORS: &str = include_str!("../../../../client/conformance/vectors/masking.json");
+const TEXT_FILES: &str = include_str!("../../../../client/conformance/vectors/text.json");
 
 fn cases(list: &str) -> Vec<Value> {
     serde_json::from_str::<Value>(VECTORS).unwrap()[list].as_array().unwrap().clone()
@@ -18,6 +20,30 @@ fn text<'a>(case: &'a Value, field: &str) -> &'a str {
 
 fn parsed(json: &[u8]) -> Value {
     serde_json::from_slice(json).unwrap()
+}
+
+/// Saves the bytes of a case in the file `saved`, and reads it as a text and as a secret.
+async fn text_and_secret(case: &Value) -> [Result<String, String>; 2] {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("saved");
+    std::fs::write(&path, HEXLOWER.decode(text(case, "hex").as_bytes()).unwrap()).unwrap();
+    let secrets = Secrets::with_folder(Some(folder.path().to_owned()));
+    let secret = secrets.read(&SecretLocation::file("saved").unwrap()).await;
+    [read_text(&path).map_err(|error| error.to_string()), secret]
+}
+
+#[tokio::test]
+async fn a_file_has_its_text_or_is_refused() {
+    let vectors = parsed(TEXT_FILES.as_bytes());
+    for case in vectors["read"].as_array().unwrap() {
+        let expected = ["text", "secret"].map(|field| Ok(text(case, field).to_owned()));
+        assert_eq!(text_and_secret(case).await, expected, "{case}");
+    }
+    for case in vectors["refused"].as_array().unwrap() {
+        let [of_text, of_secret] = text_and_secret(case).await.map(|read| read.expect_err(text(case, "name")));
+        assert!(of_text.ends_with("; save it as UTF-8"), "{case}: {of_text}");
+        assert!(of_secret.ends_with(&format!("saved can't be used: {of_text}")), "{case}: {of_secret}");
+    }
 }
 
 async fn secrets_of(case: &Value) -> Resolved {

@@ -90,8 +90,8 @@ struct Authorities(Vec<Certificate>);
 impl Authorities {
     fn read(file: &Path) -> Result<Self, String> {
         let wrong = |reason: String| format!("{CA_BUNDLE} names {}, which {reason}", file.display());
-        let pem = quorus_secrets::read_pem(file).map_err(|error| wrong(format!("can't be read: {error}")))?;
-        let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+        let pem = quorus_secrets::read_text(file).map_err(|error| wrong(format!("can't be read: {error}")))?;
+        let certificates = Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|found| !found.is_empty());
         certificates.map(Self).ok_or_else(|| wrong("is not a file with certificates in PEM".to_owned()))
     }
 }

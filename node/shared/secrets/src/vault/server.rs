@@ -30,7 +30,7 @@ impl Server {
             let unusable = |why: String| format!("QUORUS_VAULT_CA: {} can't be used: {why}", file.display());
             let pem = read_file(file, None).map_err(|error| unusable(error.to_string()))?;
             let certificates =
-                Certificate::from_pem_bundle(&pem).map_err(|_| unusable("it has no certificates in PEM format".to_owned()))?;
+                Certificate::from_pem_bundle(pem.as_bytes()).map_err(|_| unusable("it has no certificates in PEM format".to_owned()))?;
             if certificates.is_empty() {
                 return Err(unusable("it has no certificates in PEM format".to_owned()));
             }

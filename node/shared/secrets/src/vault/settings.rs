@@ -59,8 +59,7 @@ impl Credential {
 
 fn read_text(file: &Path) -> Result<String, String> {
     let unusable = |why: &str| format!("{} can't be used to log in to Vault: {why}", file.display());
-    let bytes = read_file(file, None).map_err(|error| unusable(&error.to_string()))?;
-    let text = String::from_utf8(bytes).map_err(|_| unusable("it is not text"))?;
+    let text = read_file(file, None).map_err(|error| unusable(&error.to_string()))?;
     let text = text.trim();
     if text.is_empty() { Err(unusable("it is empty")) } else { Ok(text.to_owned()) }
 }
