@@ -58,13 +58,12 @@ spec:
             text=$(printf '%.8000s' "$3" | LC_ALL=C tr -c ' -~' '?' | sed 's/[\\"]/\\&/g')
             [ "$${#3}" -le 8000 ] || text="$text ... (the log has the rest)"
             printf '%s' "$1" >"$QUORUS_RESULTS/cause"
-            [ -z "$QUORUS_FAILURE" ] || printf '{"retryable": %s, "message": "%s"}' "$2" "$text" >"$QUORUS_FAILURE"
+            printf '{"retryable": %s, "message": "%s"}' "$2" "$text" >"$QUORUS_FAILURE"
             exit $((code ? code : 1))
           }
           send
           # curl sends nothing after a refused recipient. That is right if the refusal is temporary, because the next attempt reaches all.
-          # On a worker before 0.5.0 it is right, too: a failure could not prevent the next attempt, which would repeat the mail.
-          case $code:$reply in 0:*) ;; *:5*) [ -z "$refused" ] || [ -z "$QUORUS_FAILURE" ] || send --mail-rcpt-allowfails ;; esac
+          case $code:$reply in 0:*) ;; *:5*) [ -z "$refused" ] || send --mail-rcpt-allowfails ;; esac
           if [ "$code" = 0 ]; then
             [ -z "$refused" ] || fail MailPartlySent false "the server refused $refused; the other recipients got the mail"
             exit 0

@@ -33,7 +33,7 @@ spec:
             printf '%s\n' "$3" >&2
             text=$(printf '%s' "$3" | tr '\000-\037' ' ' | sed 's/[\\"]/\\&/g')
             printf '%s' "$1" >"$QUORUS_RESULTS/cause"
-            [ -z "$QUORUS_FAILURE" ] || printf '{"retryable": %s, "message": "%s"}' "$2" "$text" >"$QUORUS_FAILURE"
+            printf '{"retryable": %s, "message": "%s"}' "$2" "$text" >"$QUORUS_FAILURE"
             exit 1
           }
           # The last line of git is mostly advice. An earlier one has the cause.

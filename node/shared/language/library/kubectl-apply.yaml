@@ -28,7 +28,7 @@ spec:
           FORMAT: 'go-template={{if eq .kind "List"}}{{range .items}}{{template "one" .}}{{end}}{{else}}{{template "one" .}}{{end}}{{define "one"}}{{.kind}} {{.apiVersion}} {{or .metadata.namespace ""}} {{.metadata.name}}{{"\n"}}{{end}}'
         command: |
           if ! command -v kubectl >/dev/null; then
-            echo '{"type": "CommandNotFound", "retryable": false, "nothing_done": true}' >"$${QUORUS_FAILURE:-/dev/null}"
+            echo '{"type": "CommandNotFound", "retryable": false, "nothing_done": true}' >"$QUORUS_FAILURE"
             echo 'error: kubectl was not found on this worker' >&2
             exit 127
           fi

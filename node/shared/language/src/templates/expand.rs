@@ -224,12 +224,16 @@ impl<'t> Expander<'t> {
         Ok((name, template))
     }
 
-    /// The problem of an unknown template has a hint only if another name is close.
+    /// The problem of an unknown template has a hint only if it has a successor, or if another name is close.
     fn unknown(&self, path: &str, name: &str) -> Problem {
         let path = format!("{path}.use.name");
         if name.is_empty() {
             return Problem::error(path, "missing-field", "the name of the template is missing")
                 .with_hint("for example `use: quorus/slack`");
+        }
+        if let Some(removed) = shipped::removed(name) {
+            return Problem::error(path, UNKNOWN_TEMPLATE, format!("`quorus/sql` has replaced the template `{name}`"))
+                .with_hint(removed.change);
         }
         let shipped: Vec<String> = shipped::names().collect();
         let known = self.templates.keys().chain(&shipped).map(String::as_str).take_while(|_| self.problems.len() < HINTED_MAX);

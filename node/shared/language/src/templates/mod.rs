@@ -3,7 +3,7 @@
 //! A stored workflow has a copy of each template that it uses, so it can be planned without any other definition.
 //!
 //! - `library` finds shared templates, and copies them into a workflow. `shipped` has those that come with Quorus.
-//!   `sql` warns of traps in the uses of those for databases.
+//!   `sql` warns of values that a use of `quorus/sql` makes into code.
 //! - `expand` turns each `use` into a group before the workflow is planned. `parameters` checks its `with`, and `fixed` puts the
 //!   values that are known already into the steps. `fields` does so for fields that take no text.
 //! - `origins` leads each mistake back to the template and to its use.

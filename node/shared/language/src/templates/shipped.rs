@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use quorus_engine::{Problem, STDIN_VARIABLE};
-use quorus_proto::v1::{Step, StepTemplate, TemplateSpec, step::Kind};
+use quorus_proto::v1::{OnCrash, Step, StepTemplate, TemplateSpec, step::Kind};
 use serde_json::{Map, Value, json};
 
 use super::library::Entry;
@@ -16,26 +16,40 @@ macro_rules! texts {
 }
 
 /// The name and the text of each template that comes with Quorus.
-pub const SHIPPED: [(&str, &str); 13] = texts![
-    "download",
-    "email",
-    "git-checkout",
-    "kubectl",
-    "kubectl-apply",
-    "postgres-execute",
-    "postgres-query",
-    "s3-get",
-    "s3-put",
-    "slack",
-    "sql",
-    "sqlite",
-    "terraform"
-];
+pub const SHIPPED: [(&str, &str); 10] =
+    texts!["download", "email", "git-checkout", "kubectl", "kubectl-apply", "s3-get", "s3-put", "slack", "sql", "terraform"];
 
 /// Each is read when it is first used.
 static ENTRIES: [OnceLock<Option<Entry>>; SHIPPED.len()] = [const { OnceLock::new() }; SHIPPED.len()];
 
-/// Their full names.
+/// A template that Quorus no longer ships. Stored workflows still have copies of it.
+pub(super) struct Removed {
+    name: &'static str,
+    /// The step that is executed at most once. The copies don't say so themselves.
+    once: Option<&'static str>,
+    /// How a use becomes one of `quorus/sql`.
+    pub(super) change: &'static str,
+}
+
+const REMOVED: [Removed; 3] = [
+    Removed {
+        name: "quorus/postgres-execute",
+        once: Some("psql"),
+        change: "use `quorus/sql` with `database: postgresql://USER@HOST/NAME`, and write `:name` for `:'name'`",
+    },
+    Removed {
+        name: "quorus/postgres-query",
+        once: None,
+        change: "use `quorus/sql` with `read_only: true` and `database: postgresql://USER@HOST/NAME`, and write `:name` for `:'name'`",
+    },
+    Removed { name: "quorus/sqlite", once: Some("sqlite3"), change: "use `quorus/sql`, and write `database: sqlite:PATH`" },
+];
+
+pub(super) fn removed(full_name: &str) -> Option<&'static Removed> {
+    REMOVED.iter().find(|removed| removed.name == full_name)
+}
+
+/// The full names of those that come with Quorus.
 pub(super) fn names() -> impl Iterator<Item = String> {
     SHIPPED.iter().map(|(name, _)| format!("{SHIPPED_NAMESPACE}/{name}"))
 }
@@ -50,8 +64,8 @@ pub fn shipped_templates() -> impl Iterator<Item = &'static StepTemplate> {
     names().filter_map(|name| Some(&entry(&name)?.template))
 }
 
-/// Removes the fields of format 6 from the copy of a shipped template. So it can be applied before that format, and stays equal to the
-/// copies that are stored already (ADR 0130).
+/// Removes `on_crash` and `cancel_grace` from the copy of a shipped template. So it stays equal to the copies that are stored already,
+/// and applying an unchanged file makes no new version.
 pub(super) fn remove_later_fields(copy: &mut TemplateSpec) {
     if entry(&copy.copied_from).is_none() {
         return;
@@ -66,6 +80,14 @@ pub(super) fn remove_later_fields(copy: &mut TemplateSpec) {
 
 /// Gives a copy these fields back, before it is planned.
 pub(super) fn add_later_fields(copy: &mut TemplateSpec) {
+    let once = removed(&copy.copied_from).and_then(|removed| removed.once);
+    for step in copy.steps.iter_mut().filter(|step| once == Some(step.id.as_str()) && !step.read_only) {
+        if let Some(Kind::Task(task)) = &mut step.kind
+            && task.on_crash == 0
+        {
+            task.set_on_crash(OnCrash::Fail);
+        }
+    }
     let Some(shipped) = entry(&copy.copied_from).and_then(|entry| entry.template.spec.as_ref()) else { return };
     for step in &mut copy.steps {
         let original = shipped.steps.iter().find(|original| original.id == step.id).and_then(|original| original.kind.as_ref());

@@ -41,7 +41,7 @@ impl Warnings<'_> {
         for (index, step) in steps.iter_mut().enumerate() {
             let path = format!("{path}[{index}]");
             if let (Some(used), Some(with)) = (self.origins.uses.get(&path), &step.with) {
-                self.problems.extend(sql::warnings(&path, &used.template, &serde_json::from_str(&with.json).unwrap_or_default()));
+                self.problems.extend(sql::warning(&path, &used.template, &serde_json::from_str(&with.json).unwrap_or_default()));
             }
             let contains_once = inner_steps(step).is_some_and(|(kind, inner)| self.steps(&format!("{path}.{kind}.steps"), inner));
             self.problems.extend(super::text_answer::warning(&path, step));

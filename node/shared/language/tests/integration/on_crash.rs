@@ -28,10 +28,10 @@ fn steps_compensations_and_templates_get_it() {
 }
 
 #[test]
-fn shipped_templates_have_it_and_need_only_format_5() {
-    let spec = "steps: [{id: a, use: quorus/sqlite, with: {database: d, sql: s}}, {id: b, use: quorus/postgres-execute, with: {sql: s}}, \
+fn shipped_templates_have_it() {
+    let spec = "steps: [{id: b, use: quorus/sql, with: {database: d, sql: s}}, \
                 {id: c, needs: [b], use: quorus/terraform, with: {folder: f, approvers: [r]}}]";
-    assert_eq!(once(spec), ("a-sqlite3 b-psql c-apply".into(), 5));
+    assert_eq!(once(spec).0, "b-sql c-apply");
     assert!(load(spec).warnings.is_empty());
 }
 
