@@ -66,7 +66,7 @@ for manifest in client/Cargo.toml client/*/Cargo.toml; do
 done
 forbid chaos/check/Cargo.toml quorus-engine quorus-language quorus-node
 forbid chaos/sim/Cargo.toml quorus-executors
-for manifest in node/{tasks,base,request,state,access,cluster,leader,workers,service,automation,shared/*}/Cargo.toml; do
+for manifest in node/{base,request,state,access,cluster,leader,workers,service,automation,shared/*}/Cargo.toml; do
     forbid "$manifest" quorus-views
 done
 # The facade is only for the programs of users.
@@ -82,6 +82,10 @@ folders() { # folders OPTION...: the folders of our crates in that `cargo tree`
 of_clients=$(folders --edges normal,build --package quorus-client --package quorus-kube --package quorus-sql)
 for folder in $of_clients; do
     [[ $folder != node* || $folder == node/shared/* ]] || complain "$folder: clients need it, but it is not in node/shared"
+done
+of_raft=$(folders --edges normal,build,dev --package quorus-raft --package quorus-tasks)
+for folder in $of_raft; do
+    [[ $folder == raft* || $folder == proto* ]] || complain "$folder: raft needs it, but may need only raft/ and proto/"
 done
 # An edit of an importer, an executor or a command must compile no crate of the node, nor its tests.
 users=$(folders --workspace --invert quorus-import --invert quorus-executors --invert quorus-cli)
