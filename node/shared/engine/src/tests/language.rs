@@ -190,8 +190,18 @@ fn optional_access_finds_nothing_in_a_value_of_another_type() {
 }
 
 #[test]
+fn the_results_that_a_later_cel_changes_are_kept() {
+    assert_eq!(evaluate("duration('-1.001s')", json!({})).unwrap(), json!("-1.000999999s"));
+    let input = json!({"list": [1], "map": {"a": 1}, "none": null});
+    assert_eq!(evaluate("input.list + input.map", input.clone()).unwrap(), json!([1, "a"]));
+    assert!(evaluate("input.list in input.map", input.clone()).is_err());
+    assert!(evaluate("input.none in input.map", input).is_err());
+}
+
+#[test]
 fn optional_access_and_times_work() {
     let input = json!({"a": {"b": 1}});
+    assert_eq!(evaluate("input.?z[?1 % (input.a.b - 1)].orValue(9)", input.clone()).unwrap(), json!(9), "the key is not evaluated");
     assert_eq!(evaluate("input.?a.?z.orValue(9)", input.clone()).unwrap(), json!(9));
     assert_eq!(evaluate("optional.of(1).hasValue()", input.clone()).unwrap(), json!(true));
     assert_eq!(evaluate("now - run.started_at", input.clone()).unwrap(), json!("10s"));
