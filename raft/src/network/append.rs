@@ -216,7 +216,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for AppendSession<S> {
 }
 
 /// True if the entries of an append have the indexes after its previous entry. They travel without indexes, and the follower
-/// numbers them from there. A read of the log skips entries that were purged meanwhile, and openraft does not notice that.
+/// numbers them from there. A read of the log leaves out purged entries, and openraft 0.10.2 checks that only in debug builds.
 fn is_continuous(request: &AppendRequest) -> bool {
     let first = request.prev_log_id.map_or(0, |previous| previous.index + 1);
     request.entries.iter().zip(first..).all(|(entry, index)| entry.log_id.index == index)

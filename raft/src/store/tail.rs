@@ -184,18 +184,10 @@ impl Tail {
         self.purge(id);
     }
 
-    /// Copies the cached entries from `from` (included) to `to` (excluded). Stops early once
-    /// `bytes` exceeds `bytes_max`, but copies at least one entry if there is one.
-    pub(super) fn cached(&self, from: Index, to: Index, bytes_max: usize, into: &mut Vec<RaftEntry>, bytes: &mut usize) {
-        let skip = from.saturating_sub(self.cached_from()) as usize;
-        let take = to.saturating_sub(from) as usize;
-        for entry in self.cache.iter().skip(skip).take(take) {
-            if *bytes > bytes_max {
-                return;
-            }
-            *bytes += cost(entry);
-            into.push(entry.clone());
-        }
+    /// The entries of this range that are in the cache.
+    pub(super) fn cached(&self, range: Range<Index>) -> impl Iterator<Item = &RaftEntry> {
+        let skip = range.start.saturating_sub(self.cached_from()) as usize;
+        self.cache.iter().skip(skip).take_while(move |entry| entry.log_id.index < range.end)
     }
 }
 

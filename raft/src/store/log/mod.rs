@@ -318,6 +318,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
+        // Replication needs the entry `start`. openraft holds a purge back while replication may still read its entries.
         Ok(self.shared.read(start, end, self.shared.read_bytes_max)?)
     }
 
@@ -325,20 +326,13 @@ impl RaftLogReader<Types> for LogStore {
     where
         R: RangeBounds<u64> + Clone + std::fmt::Debug + OptionalSend,
     {
-        // Read in pieces, because a replica that starts may have many entries to apply.
-        let shared = Arc::clone(&self.shared);
+        // openraft reads the entries to apply with this. Unlike its default, this does not yield before each batch.
         let (from, to) = ends(&range);
-        let pieces = std::iter::successors(Some((from, Vec::new())), move |(next, _)| {
-            let entries = shared.read(*next, to, shared.read_bytes_max).map_err(io::Error::from);
-            match entries {
-                Ok(entries) => {
-                    let next = entries.last()?.log_id.index + 1;
-                    Some((next, entries.into_iter().map(Ok).collect()))
-                }
-                Err(error) => Some((to, vec![Err(error)])),
-            }
-        });
-        futures::stream::iter(pieces.flat_map(|(_, entries)| entries))
+        let (entries, error) = match self.shared.read(from, to, usize::MAX) {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(io::Error::from(error))),
+        };
+        futures::stream::iter(entries.into_iter().map(Ok).chain(error.map(Err)))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
