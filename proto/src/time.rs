@@ -8,6 +8,6 @@ pub fn millis(time: Timestamp) -> i64 {
 }
 
 /// The time that is this many milliseconds after 1970.
-pub fn from_millis(millis: i64) -> Timestamp {
+pub fn timestamp(millis: i64) -> Timestamp {
     Timestamp { seconds: millis.div_euclid(1000), nanos: millis.rem_euclid(1000) as i32 * 1_000_000 }
 }

@@ -40,7 +40,7 @@ pub(super) fn due_ms(event: &HistoryEvent) -> Option<i64> {
 }
 
 fn millis(time: Option<&prost_types::Timestamp>) -> i64 {
-    time.map_or(0, |time| time.seconds * 1000 + i64::from(time.nanos) / 1_000_000)
+    time.copied().map_or(0, quorus_proto::time::millis)
 }
 
 /// `EVENT_TYPE_STEP_LEASED` becomes `step leased`.

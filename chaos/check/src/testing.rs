@@ -85,7 +85,7 @@ fn payload(text: &str) -> Payload {
 
 fn timestamp(ms: u64) -> prost_types::Timestamp {
     let wall = WALL_AT_ZERO_MS + i64::try_from(ms).unwrap();
-    prost_types::Timestamp { seconds: wall / 1000, nanos: i32::try_from(wall % 1000 * 1_000_000).unwrap() }
+    quorus_proto::time::timestamp(wall)
 }
 
 /// The evidence of a cluster without errors, under construction.

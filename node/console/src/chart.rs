@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use maud::{Html, html};
 use prost_types::Timestamp;
+use quorus_proto::time::millis;
+pub(crate) use quorus_proto::time::timestamp;
 use quorus_text as text;
-use quorus_views::report::millis;
-pub(crate) use quorus_views::report::timestamp;
 
 use crate::zone;
 

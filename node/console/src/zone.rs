@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::{extract::Request, middleware::Next, response::Response};
 use prost_types::Timestamp;
 use quorus_engine::Zone;
+use quorus_proto::time::{millis, timestamp};
 use quorus_text as text;
-use quorus_views::report::{millis, timestamp};
 
 use crate::session;
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_proto::time::millis;
 use quorus_sdk::LedgerEntry;
 
 use super::{Fault, Figure, Operation, Probe, RecordedRun, Replica, Shape};
@@ -178,10 +179,6 @@ impl Evidence {
     }
 }
 
-fn millis(time: prost_types::Timestamp) -> i64 {
-    time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)
-}
-
 #[cfg(test)]
 mod tests {
     use quorus_proto::v1::HistoryEvent;
@@ -192,7 +189,7 @@ mod tests {
     #[test]
     fn runs_from_before_the_experiment_and_their_children_are_strangers() {
         let run = |uid: &str, parent: &str, ms: i64| {
-            let time = prost_types::Timestamp { seconds: ms / 1000, nanos: i32::try_from(ms % 1000).unwrap() * 1_000_000 };
+            let time = quorus_proto::time::timestamp(ms);
             let events = vec![HistoryEvent { sequence: 1, time: Some(time), ..HistoryEvent::default() }];
             RecordedRun { run_id: uid.to_owned(), run_uid: uid.to_owned(), parent_uid: parent.to_owned(), events, ..RecordedRun::default() }
         };

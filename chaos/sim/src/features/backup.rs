@@ -70,7 +70,7 @@ pub(crate) async fn run(scene: Arc<Scene>, story: Story) -> turmoil::Result {
     loop {
         tokio::time::sleep(ASK_EVERY).await;
         let Some(until) = client.backup_status().await.ok().and_then(|status| status.restorable_until) else { continue };
-        let mark = (until.seconds * 1_000 + i64::from(until.nanos) / 1_000_000).cast_unsigned();
+        let mark = quorus_proto::time::millis(until).cast_unsigned();
         let mut shown = SHOWN.lock();
         if shown.last().is_none_or(|last| last.mark < mark) {
             shown.push(Shown { mark, at_us: story::now_us(), files: storage::snapshot() });

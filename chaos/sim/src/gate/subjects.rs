@@ -58,7 +58,7 @@ pub(crate) fn met(evidence: &Evidence) -> BTreeMap<String, u64> {
     for run in evidence.histories().values() {
         let steps = evidence.shapes.get(&run.workflow).map_or(&[][..], |shape| &shape.steps);
         for event in &run.events {
-            let wall_ms = event.time.map_or(0, |time| time.seconds * 1000 + i64::from(time.nanos / 1_000_000));
+            let wall_ms = event.time.map_or(0, quorus_proto::time::millis);
             let Ok(at_us) = u64::try_from((wall_ms - evidence.setup.wall_at_zero_ms) * 1000) else { continue };
             count(of_event(event.r#type().as_str_name()), at_us);
             let path = in_shape(&event.step);

@@ -86,5 +86,5 @@ pub(crate) fn as_of_today(policy: &Policy) -> PolicyDefinition {
 
 /// Converts a time of the API.
 pub(super) fn timestamp(time: Option<&prost_types::Timestamp>) -> Timestamp {
-    Timestamp(time.map_or(0, |time| time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)))
+    Timestamp(time.copied().map_or(0, quorus_proto::time::millis))
 }

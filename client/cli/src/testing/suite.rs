@@ -282,5 +282,5 @@ fn parse_start(text: &Text<'_>, start: &Spanned<String>) -> Result<Timestamp, St
     let parsed = parsed.map_err(|_| {
         text.render(&[text.diagnostic("bad-time", Some(start.referenced), "expected a time such as 2026-01-31T12:00:00Z", "")])
     })?;
-    Ok(Timestamp(parsed.seconds * 1000 + i64::from(parsed.nanos) / 1_000_000))
+    Ok(Timestamp(quorus_proto::time::millis(parsed)))
 }

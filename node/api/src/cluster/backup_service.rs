@@ -190,7 +190,7 @@ fn status(
         until = Some(*before);
     }
     let restorable = since.zip(until).filter(|(since, until)| order(since) <= order(until));
-    let age = |time: prost_types::Timestamp| now.0.saturating_sub(time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000);
+    let age = |time: prost_types::Timestamp| now.0.saturating_sub(from_proto::time(&time).0);
     let age = restorable.map(|(_, until)| Duration::from_millis(u64::try_from(age(until)).unwrap_or(0)));
     let lag = shards.iter().filter_map(|shard| shard.lag).max_by_key(|lag| (lag.seconds, lag.nanos));
     v1::GetBackupStatusResponse {

@@ -8,7 +8,7 @@ use std::{
 use quorus_engine::Timestamp;
 use quorus_node_request::{
     audit::{Line, Position, Query, Verdict},
-    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, limits, to_proto},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto, limits, to_proto},
 };
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::HashPlace;
@@ -94,7 +94,7 @@ impl AuditLogService for Api {
                 Err(_) => Err(silent()),
             };
         }
-        let (log, since) = (self.context.audit.clone(), message.since.as_ref().map(time).unwrap_or_default());
+        let (log, since) = (self.context.audit.clone(), message.since.as_ref().map(from_proto::time).unwrap_or_default());
         let lines = tokio::task::spawn_blocking(move || log.raw_lines(message.after, since, bytes_max)).await;
         let lines = lines.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))?;
         Ok(Response::new(v1::ReadAuditLinesResponse { lines: lines.lines, first: lines.first, more: lines.more }))
@@ -131,8 +131,8 @@ impl AuditLogService for Api {
 fn query(message: &v1::ListAuditEntriesRequest) -> Result<Query, Status> {
     let after = if message.page_token.is_empty() { None } else { Some(position(&message.page_token).ok_or_else(errors::bad_page_token)?) };
     Ok(Query {
-        since: message.since.as_ref().map(time).unwrap_or_default(),
-        until: message.until.as_ref().map(time),
+        since: message.since.as_ref().map(from_proto::time).unwrap_or_default(),
+        until: message.until.as_ref().map(from_proto::time),
         newest_first: message.newest_first,
         after,
         who: message.who.clone(),
@@ -207,7 +207,7 @@ fn merge(
 }
 
 fn place(entry: &v1::AuditEntry) -> Position {
-    (entry.time.as_ref().map(time).unwrap_or_default().0, entry.node_id, entry.number)
+    (entry.time.as_ref().map(from_proto::time).unwrap_or_default().0, entry.node_id, entry.number)
 }
 
 fn place_of_change(entry: &v1::AuditEntry) -> Position {
@@ -227,10 +227,6 @@ fn position(token: &str) -> Option<Position> {
 fn hash_place(token: &str) -> Option<HashPlace> {
     let (first, second) = token.split_once('-')?;
     Some((first.parse().ok()?, second.parse().ok()?))
-}
-
-fn time(time: &prost_types::Timestamp) -> Timestamp {
-    Timestamp(time.seconds.saturating_mul(1_000).saturating_add(i64::from(time.nanos / 1_000_000)))
 }
 
 fn entry_of_line(line: Line) -> v1::AuditEntry {

@@ -9,6 +9,7 @@ use quorus_node_request::{
         resource::short_hash,
         timing::{Timing, stamp},
     },
+    wire::from_proto,
     wire::{RequestContext, errors, to_proto::time},
 };
 use quorus_node_service::ServiceContext;
@@ -19,7 +20,7 @@ use quorus_proto::{
 };
 use tonic::Status;
 
-use super::{decide::reason, driver, firing, view::millis};
+use super::{decide::reason, driver, firing};
 
 /// Maximum number of firings that one backfill can make.
 pub const TIMES_MAX: u64 = 10_000;
@@ -48,12 +49,12 @@ pub fn range(timing: &Timing, request: &BackfillScheduleRequest, now: Timestamp)
     let wrong = |field: &str, message: &str| (field.to_owned(), message.to_owned());
     let day = |field: &str, text: &str| calendar_day(text).ok_or_else(|| wrong(field, "is not a date such as 2026-12-24"));
     let from = match (&request.from, request.from_day.as_str()) {
-        (Some(from), "") => Timestamp(millis(from)),
+        (Some(from), "") => from_proto::time(from),
         (None, text) if !text.is_empty() => timing.begin_of_day(day("from_day", text)?),
         _ => return Err(wrong("from", "exactly one of `from` and `from_day` is required")),
     };
     let until = match (&request.until, request.until_day.as_str()) {
-        (Some(until), "") => Timestamp(millis(until)),
+        (Some(until), "") => from_proto::time(until),
         (None, text) if !text.is_empty() => {
             let day = day("until_day", text)?;
             let end = Timestamp(timing.begin_of_day(day + 1).0 - 1);

@@ -8,7 +8,10 @@
 
 use quorus_engine::Timestamp;
 use quorus_node_base::observe::names;
-use quorus_node_request::definitions::{schedule::Definition, timing::rfc3339};
+use quorus_node_request::{
+    definitions::{schedule::Definition, timing::rfc3339},
+    wire::from_proto,
+};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{formats::Format, system::ScheduleKey};
 use quorus_proto::{
@@ -18,7 +21,7 @@ use quorus_proto::{
 use quorus_text::shell_word;
 use serde_json::json;
 
-use super::{decide::reason, view::millis};
+use super::decide::reason;
 use crate::notifiers::{Alarm, known_facts, raise};
 
 /// Marks the missing runs of a decision, and raises or ends the alarm. Must be called before the decision is
@@ -69,8 +72,8 @@ fn muted_by(context: &ServiceContext, key: &ScheduleKey, definition: &Definition
     }
     let book = context.system.objectives();
     let at = |time: Timestamp| book.muted_by(&key.namespace, &definition.run.workflow, time);
-    let first = Timestamp(millis(firing.scheduled_at.as_ref()?));
-    let last = firing.skipped_until.as_ref().map_or(first, |last| Timestamp(millis(last)));
+    let first = from_proto::time(firing.scheduled_at.as_ref()?);
+    let last = firing.skipped_until.as_ref().map_or(first, from_proto::time);
     at(context.clock.now()).or_else(|| at(first).and(at(last))).map(str::to_owned)
 }
 
@@ -98,7 +101,7 @@ fn turn<'d>(state: &StoredSchedule, decision: &'d DecideFirings) -> Option<&'d F
 
 fn subject(key: &ScheduleKey, schedule: &Schedule, definition: &Definition, firing: &Firing) -> NoticeSubject {
     let metadata = schedule.metadata.clone().unwrap_or_default();
-    let nominal = Timestamp(firing.scheduled_at.as_ref().map_or(0, millis));
+    let nominal = firing.scheduled_at.as_ref().map(from_proto::time).unwrap_or_default();
     let facts = [
         ("namespace", key.namespace.clone()),
         ("schedule", key.name.clone()),

@@ -154,8 +154,3 @@ pub fn local_times(definition: &Definition, uid: u64, after: Timestamp, count: u
         })
         .collect()
 }
-
-/// Converts a time to milliseconds since the Unix epoch.
-pub fn millis(time: &prost_types::Timestamp) -> i64 {
-    time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)
-}

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use axum::response::Response;
 use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
-use quorus_proto::v1::{self, AuditEntry};
-use quorus_views::report::timestamp;
+use quorus_proto::{
+    time::timestamp,
+    v1::{self, AuditEntry},
+};
 use tonic::{Code, Status};
 
 use crate::{

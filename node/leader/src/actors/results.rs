@@ -117,7 +117,7 @@ impl FirstEnd {
 pub fn alert_time(text: &str) -> Option<Timestamp> {
     let time: prost_types::Timestamp = text.parse().ok()?;
     // Alertmanager writes a missing time as a time in the year 1.
-    (time.seconds > 0).then(|| Timestamp(time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)))
+    (time.seconds > 0).then(|| Timestamp(quorus_proto::time::millis(time)))
 }
 
 fn between(from: Timestamp, to: Timestamp) -> Millis {

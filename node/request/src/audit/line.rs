@@ -100,7 +100,7 @@ mod rfc3339 {
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
         let time: prost_types::Timestamp = String::deserialize(deserializer)?.parse().map_err(D::Error::custom)?;
-        Ok(Timestamp(time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos / 1_000_000))))
+        Ok(Timestamp(quorus_proto::time::millis(time)))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::caller;
 
 /// Converts a time from its protobuf message.
 pub fn time(time: &WireTime) -> Timestamp {
-    Timestamp(time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000))
+    Timestamp(quorus_proto::time::millis(*time))
 }
 
 /// Converts a payload without copying its data.

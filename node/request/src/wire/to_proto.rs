@@ -17,8 +17,7 @@ const HIDDEN: &[u8] = br#""[redacted]""#;
 
 /// Converts a time to its protobuf message.
 pub fn time(time: Timestamp) -> WireTime {
-    let nanos = i32::try_from(time.0.rem_euclid(1000) * 1_000_000).unwrap_or(0);
-    WireTime { seconds: time.0.div_euclid(1000), nanos }
+    quorus_proto::time::timestamp(time.0)
 }
 
 /// True if the caller may not see data of runs.

@@ -183,8 +183,7 @@ fn nearer(a: Option<RunCursor>, b: Option<RunCursor>) -> Option<RunCursor> {
 }
 
 fn cursor_of(run: &v1::Run) -> Option<RunCursor> {
-    let started = run.started_at?;
-    let started_at = Timestamp(started.seconds.saturating_mul(1000).saturating_add(i64::from(started.nanos) / 1_000_000));
+    let started_at = Timestamp(quorus_proto::time::millis(run.started_at?));
     let uid = RunUid(u128::from_str_radix(&run.run_uid, 16).ok()?);
     Some(RunCursor { started_at, uid })
 }

@@ -104,13 +104,11 @@ pub(crate) fn filter_of_list(message: &mut v1::ListRunsRequest, now: Timestamp) 
     for (name, value) in &message.labels {
         filter = filter.and(Condition::Label { name: name.clone(), negated: false, any: vec![Pattern::Exact(value.clone())] });
     }
-    let time =
-        |time: prost_types::Timestamp| Timestamp(time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000));
     if let Some(after) = message.started_after {
-        filter = filter.and(Condition::Started(Comparison::GreaterOrEqual, time(after)));
+        filter = filter.and(Condition::Started(Comparison::GreaterOrEqual, from_proto::time(&after)));
     }
     if let Some(before) = message.started_before {
-        filter = filter.and(Condition::Started(Comparison::Less, time(before)));
+        filter = filter.and(Condition::Started(Comparison::Less, from_proto::time(&before)));
     }
     message.filter = filter.to_text();
     Ok(filter)

@@ -63,7 +63,7 @@ async fn next_moment(client: &Client, load: &Load) -> Moment {
     let now = now_ms();
     eventually("a later moment can be restored", || async {
         let until = client.backup_status().await.ok()?.restorable_until?;
-        let ms = until.seconds * 1_000 + i64::from(until.nanos) / 1_000_000;
+        let ms = quorus_proto::time::millis(until);
         (ms > now).then(|| Moment { at: until.to_string(), ms, asked: load.asked.lock().len() })
     })
     .await

@@ -210,7 +210,7 @@ fn is_complete(record: &Schedule) -> bool {
 
 fn firing(listed: &v1::Firing) -> Firing {
     let word = |name: &str| name.rsplit('_').next().unwrap_or_default().to_lowercase();
-    let ms = |time: Option<Timestamp>| time.map_or(0, |time| time.seconds * 1000 + i64::from(time.nanos) / 1_000_000);
+    let ms = |time: Option<Timestamp>| time.map_or(0, quorus_proto::time::millis);
     Firing {
         cause: word(listed.cause().as_str_name()),
         at_ms: ms(listed.scheduled_at),

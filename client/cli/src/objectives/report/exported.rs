@@ -10,9 +10,10 @@ use std::{
     path::Path,
 };
 
+use quorus_proto::time::millis;
 use quorus_sdk::v1::{Run, RunParent, RunRepair, RunStatus};
 use quorus_text::EventCounter;
-use quorus_views::report::{Period, millis};
+use quorus_views::report::Period;
 use serde_json::Value;
 
 use crate::base::Failure;

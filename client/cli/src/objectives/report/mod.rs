@@ -13,8 +13,9 @@ mod view;
 use exported::Exported;
 use indicatif::ProgressBar;
 use quorus_language::DEFAULT_NAMESPACE;
+use quorus_proto::time::{millis, timestamp};
 use quorus_sdk::v1;
-use quorus_views::report::{By, Period, Report, figure_notes, instant, millis, removed_notes, timestamp};
+use quorus_views::report::{By, Period, Report, figure_notes, instant, removed_notes};
 
 use crate::{
     base::{Failure, Globals, args::key_value, client},

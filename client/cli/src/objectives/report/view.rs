@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorus_views::report::{By, Compared, Figures, Period, Report, amount, instant, success, timestamp};
+use quorus_proto::time::timestamp;
+use quorus_views::report::{By, Compared, Figures, Period, Report, amount, instant, success};
 use serde_json::{Map, Value, json};
 
 use crate::output::{table::table_with, text::span};

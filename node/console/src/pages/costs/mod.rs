@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use axum::response::Response;
 use maud::{Html, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
-use quorus_proto::v1;
+use quorus_proto::{time::timestamp, v1};
 use quorus_text as text;
-use quorus_views::report::{By, Compared, Figures, Period, Report, amount, instant, success, timestamp};
+use quorus_views::report::{By, Compared, Figures, Period, Report, amount, instant, success};
 use tonic::{Code, Status};
 
 use self::sums::{Group, Sums};

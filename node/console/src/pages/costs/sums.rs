@@ -5,8 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorus_proto::v1;
-use quorus_views::report::{By, Period, Report, figure_notes, millis, removed_notes, timestamp};
+use quorus_proto::{
+    time::{millis, timestamp},
+    v1,
+};
+use quorus_views::report::{By, Period, Report, figure_notes, removed_notes};
 use tonic::Status;
 
 use crate::{calls::Calls, params::ALL_NAMESPACES};

@@ -7,8 +7,11 @@ use prost_types::Timestamp;
 use quorus_engine::{denying_policies, failed_step, failure_type};
 use quorus_language::DEFAULT_NAMESPACE;
 use quorus_node_request::wire::errors::reason;
-use quorus_proto::v1::{self, PolicyPoint};
-use quorus_views::report::{Period, millis, timestamp};
+use quorus_proto::{
+    time::{millis, timestamp},
+    v1::{self, PolicyPoint},
+};
+use quorus_views::report::Period;
 use tonic::{Code, Status};
 
 use crate::{calls::Calls, params::ALL_NAMESPACES};

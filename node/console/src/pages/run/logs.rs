@@ -189,9 +189,7 @@ fn origin(line: &StepLogLine) -> String {
 
 fn time(line: &StepLogLine) -> Option<Timestamp> {
     // The time comes from a worker. The last year that can be printed is 9999.
-    (1..253_402_300_800_000)
-        .contains(&line.time_ms)
-        .then(|| Timestamp { seconds: line.time_ms / 1000, nanos: (line.time_ms % 1000) as i32 * 1_000_000 })
+    (1..253_402_300_800_000).contains(&line.time_ms).then(|| quorus_proto::time::timestamp(line.time_ms))
 }
 
 /// How many of these lines fit into both limits.

@@ -5,11 +5,11 @@
 //! log, as it does whenever the data of a run is shown.
 
 use quorus_node_base::clock::{Clock as _, SystemClock};
-use quorus_proto::v1;
-use quorus_views::{
-    report::{millis, timestamp},
-    states::Settled,
+use quorus_proto::{
+    time::{millis, timestamp},
+    v1,
 };
+use quorus_views::states::Settled;
 
 use crate::{answer::fingerprint, params::Params, visitor::Visitor};
 

@@ -6,9 +6,8 @@ use quorus_node_state::{
     query::{self, Condition},
     store::RunCursor,
 };
-use quorus_proto::v1;
+use quorus_proto::{time::timestamp, v1};
 use quorus_text as text;
-use quorus_views::report::timestamp;
 
 use crate::parts::moment;
 

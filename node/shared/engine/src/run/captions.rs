@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorus_rules::cut;
 use serde_json::Value;
 
 use super::documents::{self, Document, Documents};
@@ -94,7 +95,7 @@ impl<'r> Captions<'r> {
             Some(Ok(value)) => without_encrypted(&as_text(value)),
             Some(Err(error)) => format!("{} (its values can't be shown: {error})", description.text),
         };
-        cut(text, DESCRIPTION_CHARS_MAX)
+        cut(&text, DESCRIPTION_CHARS_MAX)
     }
 
     /// The values that were given for an approval, as JSON. Empty if there are none, or if they are hidden.
@@ -113,7 +114,7 @@ impl<'r> Captions<'r> {
         let reader = Reader { captions: self, within: Some(item), now: time };
         let chosen = each.item_name.as_ref().and_then(|name| name.0.render(&reader).ok()).filter(|name| !name.is_null());
         let chosen = chosen.map(|name| without_encrypted(&as_text(name)).split_whitespace().collect::<Vec<_>>().join(" "));
-        chosen.filter(|name| !name.is_empty()).map(|name| cut(name, NAME_CHARS_MAX)).or_else(|| obvious_name(value))
+        chosen.filter(|name| !name.is_empty()).map(|name| cut(&name, NAME_CHARS_MAX)).or_else(|| obvious_name(value))
     }
 
     fn for_each(&self, container: &StepId) -> Option<&'r PlannedForEach> {
@@ -253,9 +254,4 @@ fn without_encrypted(text: &str) -> String {
     let mut parts = text.split(ENCRYPTED_MARKER);
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |shown, part| shown + "[encrypted]" + part.split_once("}}").map_or("", |(_, rest)| rest))
-}
-
-/// Cuts a text to `max` characters, with an ellipsis at the end.
-fn cut(text: String, max: usize) -> String {
-    if text.chars().nth(max).is_none() { text } else { text.chars().take(max - 1).chain(['…']).collect() }
 }

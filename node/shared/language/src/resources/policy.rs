@@ -76,7 +76,7 @@ fn end_of(until: &str) -> Option<Timestamp> {
     // The parser also takes a day without a time, and a time without a zone.
     let has_zone = until.get(19..).is_some_and(|rest| rest.contains(['Z', 'z', '+', '-']));
     let time: prost_types::Timestamp = until.parse().ok().filter(|_| has_zone)?;
-    Some(Timestamp(time.seconds.checked_mul(1000)? + i64::from(time.nanos / 1_000_000)))
+    Some(Timestamp(quorus_proto::time::millis(time)))
 }
 
 fn field_problems(policy: &v1::Policy) -> Vec<Problem> {

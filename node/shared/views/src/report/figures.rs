@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_proto::v1::{Run, RunCounts, RunStatus};
-
-use super::{
-    POLL_LABEL, Results, is_redrive,
-    period::{Period, millis},
+use quorus_proto::{
+    time::millis,
+    v1::{Run, RunCounts, RunStatus},
 };
+
+use super::{POLL_LABEL, Results, is_redrive, period::Period};
 
 /// The label that says how many minutes a person would need for the work of one run.
 pub const MANUAL_MINUTES: &str = "manual_minutes";

@@ -2,6 +2,7 @@
 
 use chrono::{DateTime, Datelike, Months, NaiveTime, Utc};
 use prost_types::Timestamp;
+use quorus_proto::time::millis;
 
 /// A time from `since` to just before `until`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,14 +62,6 @@ fn instant(text: &str, now: i64) -> Option<i64> {
         return now.checked_sub(i64::try_from(ago.as_millis()).ok()?);
     }
     text.parse::<Timestamp>().or_else(|_| format!("{text}T00:00:00Z").parse()).ok().map(millis)
-}
-
-pub fn millis(time: Timestamp) -> i64 {
-    time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)
-}
-
-pub fn timestamp(millis: i64) -> Timestamp {
-    Timestamp { seconds: millis.div_euclid(1000), nanos: i32::try_from(millis.rem_euclid(1000)).unwrap_or(0) * 1_000_000 }
 }
 
 #[cfg(test)]

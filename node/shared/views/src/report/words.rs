@@ -1,9 +1,12 @@
 //! The figures of a report as texts, and notes about what they lack.
 
-use quorus_proto::v1;
+use quorus_proto::{
+    time::{millis, timestamp},
+    v1,
+};
 use quorus_text::{plural, time};
 
-use super::{Figures, MANUAL_MINUTES, Period, Report, millis, timestamp};
+use super::{Figures, MANUAL_MINUTES, Period, Report};
 
 /// A note names this many workflows, and counts the others.
 const NAMED_MAX: usize = 5;

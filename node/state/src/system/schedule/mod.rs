@@ -163,7 +163,7 @@ fn resume(state: &mut StoredSchedule, now: Timestamp) -> Verdict {
 }
 
 fn fire_now(state: &mut StoredSchedule, now: Timestamp, fire: FireSchedule, principal: Option<Principal>) -> (Verdict, Firing) {
-    let time = Some(time(now));
+    let time = Some(quorus_proto::time::timestamp(now.0));
     let firing = Firing {
         scheduled_at: time,
         due_at: time,
@@ -306,12 +306,6 @@ fn read(overlay: &Overlay<'_>, key: &ScheduleKey) -> Result<Option<StoredSchedul
 fn write(overlay: &mut Overlay<'_>, key: &ScheduleKey, state: &mut StoredSchedule) {
     state.version += 1;
     overlay.put(key.state(), state.encode_to_vec().into());
-}
-
-/// Converts a time to its protobuf message.
-fn time(at: Timestamp) -> prost_types::Timestamp {
-    let nanos = i32::try_from(at.0.rem_euclid(1000) * 1_000_000).unwrap_or(0);
-    prost_types::Timestamp { seconds: at.0.div_euclid(1000), nanos }
 }
 
 pub(super) fn get(reader: &(impl Reader + ?Sized), key: &ScheduleKey) -> Result<Option<StoredSchedule>, StoreError> {
