@@ -1,20 +1,17 @@
 //! Texts that compare a run with earlier runs of its workflow, for `runs why`.
 
-use std::time::Duration;
-
-use quorus_engine::Repair;
-use quorus_sdk::v1::{Baseline, ExplainRunResponse, Precedents, Remedy, Run, RunStatus, UsualDuration};
+use quorus_sdk::v1::{Baseline, ExplainRunResponse, Precedents, Remedy, Run, UsualDuration};
+use quorus_views::precedents::{before_step, has_comparable_duration, helped, other_runs, range, repair, took, usual};
 
 use crate::output::{
     escape,
-    text::{age, between, plural, span, time},
+    text::{age, between, time},
 };
 
 /// What earlier runs tell about the run, as a paragraph. Empty if they tell nothing.
 pub(crate) fn comparison(run: &Run, answer: &ExplainRunResponse) -> String {
     let mut lines = Vec::new();
-    // The time that a run waits for a person says nothing about its steps.
-    if let Some(baseline) = answer.baseline.as_ref().filter(|_| run.status() != RunStatus::NeedsAttention) {
+    if let Some(baseline) = answer.baseline.as_ref().filter(|_| has_comparable_duration(run)) {
         lines.extend(durations(run, baseline));
     }
     if let Some(found) = &answer.precedents {
@@ -47,25 +44,18 @@ fn durations(run: &Run, baseline: &Baseline) -> Vec<String> {
 }
 
 /// For example `has taken 9m00s; usually 40.0s to 55.0s (50 runs): unusually long`.
-fn compared(elapsed: Option<prost_types::Duration>, has_ended: bool, usual: Option<UsualDuration>, is_unusual: bool) -> String {
-    let text = |duration: Option<prost_types::Duration>| span(Duration::try_from(duration.unwrap_or_default()).unwrap_or_default());
-    let UsualDuration { median, p95, runs } = usual.unwrap_or_default();
-    let verb = if has_ended { "took" } else { "has taken" };
+fn compared(elapsed: Option<prost_types::Duration>, has_ended: bool, earlier: Option<UsualDuration>, is_unusual: bool) -> String {
+    let runs = earlier.unwrap_or_default().runs;
     let verdict = if is_unusual { ": unusually long" } else { "" };
-    format!("{verb} {}; usually {} ({runs} runs){verdict}", text(elapsed), range(text(median), text(p95)))
-}
-
-fn range(from: String, to: String) -> String {
-    if from == to { from } else { format!("{from} to {to}") }
+    format!("{}; usually {} ({runs} runs){verdict}", took(elapsed, has_ended), usual(earlier))
 }
 
 fn precedents(found: &Precedents) -> Vec<String> {
     let mut lines = Vec::new();
     if found.other_runs > 0 {
-        let at_least = if found.more { "at least " } else { "" };
-        let runs = plural(usize::try_from(found.other_runs).unwrap_or(usize::MAX), "other run");
+        let runs = other_runs(found);
         let (recent, newest) = (found.started_in_last_hour, &found.newest_run_id);
-        lines.push(format!("{at_least}{runs} failed like this; {recent} started in the last hour, and the newest is {newest}"));
+        lines.push(format!("{runs} failed like this; {recent} started in the last hour, and the newest is {newest}"));
     }
     for remedy in &found.remedies {
         lines.push(self::remedy(remedy));
@@ -77,18 +67,12 @@ fn precedents(found: &Precedents) -> Vec<String> {
 }
 
 fn remedy(remedy: &Remedy) -> String {
-    let migrate = if remedy.after_migration { "migrate and " } else { "" };
-    let step = match (Repair::from_name(&remedy.repair), remedy.step.as_str()) {
-        (_, "") => String::new(),
-        (Some(Repair::RestartFrom), step) => format!(" from {step}"),
-        (_, step) => format!(" of {step}"),
-    };
-    let times = plural(usize::try_from(remedy.tried).unwrap_or(usize::MAX), "time");
+    let step = before_step(remedy).map(|word| format!(" {word} {}", remedy.step)).unwrap_or_default();
     let last = remedy.last.clone().unwrap_or_default();
     let by = if last.by.is_empty() { String::new() } else { format!(" by {}", last.by) };
     let reason = if last.reason.is_empty() { String::new() } else { format!(": {:?}", last.reason) };
     let when = format!("{} ago in {}{by}{reason}", age(last.time.as_ref()), remedy.last_run_id);
-    format!("{migrate}{}{step} helped {} of {times}; last {when}", remedy.repair, remedy.helped)
+    format!("{}{step} helped {}; last {when}", repair(remedy), helped(remedy))
 }
 
 #[cfg(test)]

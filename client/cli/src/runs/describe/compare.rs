@@ -2,7 +2,7 @@
 
 use quorus_sdk::{Client, exit_code, v1};
 use quorus_views::{
-    comparison::{Aspect, Comparison, Difference, Side, Step, Values, good_runs, is_good},
+    comparison::{Comparison, Difference, LastGood, Side, Step, Values, last_good},
     states,
 };
 use serde_json::json;
@@ -31,7 +31,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let mut run = client.get_run(v1::GetRunRequest { run_id: args.run, ..Default::default() }).await?;
     let (run_id, run_uid) = match args.other {
         Some(run_id) => (run_id, String::new()),
-        None => last_good(&client, &run).await.map(|good| (good.run_id, good.run_uid))?,
+        None => match last_good(&run, usize::MAX, |request| client.list_runs(request)).await? {
+            LastGood::Found { run_id, run_uid } => (run_id, run_uid),
+            LastGood::Missing | LastGood::NotReached => return Err(no_good_run(&run)),
+        },
     };
     let mut other = client.get_run(v1::GetRunRequest { run_id, run_uid, ..Default::default() }).await?;
     states::mark_repairs(&mut run);
@@ -47,23 +50,9 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     term::print_as(globals, value, || text(&run, &other, &comparison))
 }
 
-async fn last_good(client: &Client, run: &v1::Run) -> Result<v1::Run, Failure> {
-    let mut request = good_runs(run);
-    loop {
-        let page = client.list_runs(request.clone()).await?;
-        if let Some(good) = page.runs.into_iter().find(is_good) {
-            return Ok(good);
-        }
-        if page.next_page_token.is_empty() {
-            let failure = Failure::new(exit_code::NOT_FOUND, format!("no run of {} before {} has succeeded", run.workflow, run.run_id));
-            return Err(failure.hint(format!(
-                "name the other run: `quorus runs compare {} OTHER{}`",
-                run.run_id,
-                namespace_option(&run.namespace)
-            )));
-        }
-        request.page_token = page.next_page_token;
-    }
+fn no_good_run(run: &v1::Run) -> Failure {
+    let failure = Failure::new(exit_code::NOT_FOUND, format!("no run of {} before {} has succeeded", run.workflow, run.run_id));
+    failure.hint(format!("name the other run: `quorus runs compare {} OTHER{}`", run.run_id, namespace_option(&run.namespace)))
 }
 
 fn text(run: &v1::Run, other: &v1::Run, comparison: &Comparison) -> String {
@@ -104,15 +93,12 @@ fn definitions(run: &v1::Run, other: &v1::Run) -> String {
 
 fn step(step: &Step) -> [String; 5] {
     let side = |side: &Side| format!("{} {}", side.state, side.took()).trim_end().to_owned();
-    let aspect = step.differs_in.map(|aspect| if aspect == Aspect::Result { "result" } else { "output" });
-    let unread = (!step.output.not_compared.is_empty()).then_some("not all compared");
-    let notes: Vec<_> = [aspect, step.slower.then_some("slower"), unread].into_iter().flatten().collect();
     let detail = match (step.run.detail.as_str(), step.other.detail.as_str()) {
         (own, other) if other.is_empty() || own == other => own.to_owned(),
         ("", other) => format!("other run: {other}"),
         (own, other) => format!("{own}; other run: {other}"),
     };
-    [step.name(), side(&step.run), side(&step.other), notes.join(", "), detail]
+    [step.name(), side(&step.run), side(&step.other), step.notes(), detail]
 }
 
 /// The values stand one above the other, because they can be long.

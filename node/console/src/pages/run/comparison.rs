@@ -2,13 +2,11 @@
 //!
 //! The comparison can take seconds. So the page of a run has only a link to it, which the script replaces.
 
-use std::time::Duration;
-
 use axum::response::Response;
 use maud::{Html, html};
-use quorus_engine::Repair;
-use quorus_proto::v1::{self, Baseline, ExplainRunResponse, Precedents, Remedy, RunStatus, UsualDuration};
+use quorus_proto::v1::{self, Baseline, ExplainRunResponse, Precedents, Remedy};
 use quorus_text as text;
+use quorus_views::precedents::{before_step, has_comparable_duration, helped, other_runs, repair, took, usual};
 
 use super::of_run;
 use crate::{
@@ -54,34 +52,23 @@ fn lines(params: &Params, explained: &ExplainRunResponse) -> Vec<Html> {
 }
 
 fn durations(run: &v1::Run, baseline: &Baseline) -> Html {
-    // The time that a run waits for a person says nothing about its steps.
-    let is_unusual = baseline.unusually_long && run.status() != RunStatus::NeedsAttention;
+    let is_unusual = baseline.unusually_long && has_comparable_duration(run);
     html! {
         "Usually takes " strong title={ "median to p95 of " (baseline.usual.unwrap_or_default().runs) " runs" } { (usual(baseline.usual)) }
         @if is_unusual { "; " span class="unsure" { "this run is unusually long" } }
         @if baseline.expected_end.is_some() { "; expected end " (when(baseline.expected_end.as_ref())) }
         "."
         @for step in baseline.steps.iter().filter(|step| step.unusually_long).take(NAMED) {
-            " " code { (step.step) } (if step.ended { " took " } else { " has taken " }) (span(step.elapsed)) ", usually " (usual(step.usual)) "."
+            " " code { (step.step) } " " (took(step.elapsed, step.ended)) ", usually " (usual(step.usual)) "."
         }
     }
-}
-
-fn span(duration: Option<prost_types::Duration>) -> String {
-    text::span(Duration::try_from(duration.unwrap_or_default()).unwrap_or_default())
-}
-
-fn usual(usual: Option<UsualDuration>) -> String {
-    let UsualDuration { median, p95, .. } = usual.unwrap_or_default();
-    let (from, to) = (span(median), span(p95));
-    if from == to { from } else { format!("{from} to {to}") }
 }
 
 fn precedents(params: &Params, found: &Precedents) -> Vec<Html> {
     let others = html! {
         @if found.other_runs > 0 {
             a href=(params.to_run(&found.newest_run_id, "").link("run")) title="open the newest one" {
-                @if found.more { "At least " } (text::plural(found.other_runs as usize, "other run"))
+                (capital(&other_runs(found)))
             }
             " failed like this" @if found.started_in_last_hour > 0 { ", " (found.started_in_last_hour) " in the last hour" } "."
         } @else if found.more { "No recent run failed like this." } @else { "No other run failed like this." }
@@ -91,12 +78,11 @@ fn precedents(params: &Params, found: &Precedents) -> Vec<Html> {
 
 fn remedy(params: &Params, remedy: &Remedy) -> Html {
     let last = remedy.last.clone().unwrap_or_default();
-    let migrate = if remedy.after_migration { "migrate and " } else { "" };
     html! {
-        strong { (capital(&format!("{migrate}{}", remedy.repair))) }
-        @if !remedy.step.is_empty() { (if remedy.repair == Repair::RestartFrom { " from " } else { " of " }) code { (remedy.step) } }
+        strong { (capital(&repair(remedy))) }
+        @if let Some(word) = before_step(remedy) { " " (word) " " code { (remedy.step) } }
         " helped " a href=(params.to_run(&remedy.last_run_id, "").link("run")) title="open the run of the last repair" {
-            (remedy.helped) " of " (text::plural(remedy.tried as usize, "time"))
+            (helped(remedy))
         }
         @if !last.reason.is_empty() { ": " q title={ "by " (last.by) } { bdi { (text::brief(&last.reason, 80)) } } } @else { "." }
     }
@@ -109,7 +95,7 @@ mod tests {
     #[test]
     fn the_usual_duration_and_what_helped_are_told_without_commands() {
         let seconds = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
-        let usual = Some(UsualDuration { median: seconds(40), p95: seconds(55), runs: 50 });
+        let usual = Some(v1::UsualDuration { median: seconds(40), p95: seconds(55), runs: 50 });
         let load = v1::StepBaseline { step: "load".into(), usual, elapsed: seconds(540), unusually_long: true, ended: true };
         let last = Some(v1::RunRepair { reason: "disk <freed>".into(), ..Default::default() });
         let retry =

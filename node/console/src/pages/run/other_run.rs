@@ -4,10 +4,10 @@ use maud::{Html, html};
 use quorus_proto::{REFERENCE_ENCODING, v1};
 use quorus_text as text;
 use quorus_views::{
-    comparison::{Aspect, Comparison, Side, Step, Values, good_runs, is_good},
+    comparison::{Comparison, LastGood, Side, Step, Values, last_good},
     states,
 };
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::{Subject, data, definition::Definition, head, of_run, panel::Context, to_step, whole};
 use crate::{
@@ -60,25 +60,18 @@ pub(super) async fn view(visitor: &Visitor, context: &Context<'_>) -> Html {
 
 async fn other(visitor: &Visitor, run: &v1::Run, asked: &str) -> Result<Option<v1::Run>, Status> {
     let (run_id, run_uid) = if asked.is_empty() {
-        let Some(good) = last_good(visitor, run).await? else { return Ok(None) };
-        (good.run_id, good.run_uid)
+        let list = |request: v1::ListRunsRequest| async move { visitor.api.runs().list_runs(request).await.map(Response::into_inner) };
+        match last_good(run, READS, list).await? {
+            LastGood::Found { run_id, run_uid } => (run_id, run_uid),
+            LastGood::Missing => return Ok(None),
+            LastGood::NotReached => {
+                return Err(Status::not_found("No good run is among the runs just before this one. Enter the id of an older one."));
+            }
+        }
     } else {
         (asked.to_owned(), String::new())
     };
     whole(visitor, &Subject { namespace: &run.namespace, run_id: &run_id, run_uid }).await.map(Some)
-}
-
-async fn last_good(visitor: &Visitor, run: &v1::Run) -> Result<Option<v1::Run>, Status> {
-    let mut request = good_runs(run);
-    for _ in 0..READS {
-        let answer = visitor.api.runs().list_runs(request.clone()).await?.into_inner();
-        let good = answer.runs.into_iter().find(is_good);
-        if good.is_some() || answer.next_page_token.is_empty() {
-            return Ok(good);
-        }
-        request.page_token = answer.next_page_token;
-    }
-    Err(Status::not_found("No good run is among the runs just before this one. Enter the id of an older one."))
 }
 
 async fn with_values(visitor: &Visitor, mut run: v1::Run) -> v1::Run {
@@ -165,10 +158,8 @@ fn steps(params: &Params, runs: [&v1::Run; 2], comparison: &Comparison) -> Html 
         }
     };
     let row = |step: &Step| {
-        let aspect = step.differs_in.map(|aspect| if aspect == Aspect::Result { "result" } else { "output" });
-        let unread = (!step.output.not_compared.is_empty()).then_some("not all compared");
-        let notes: Vec<_> = [aspect, step.slower.then_some("slower"), unread].into_iter().flatten().collect();
-        let notes = html! { @if !notes.is_empty() { strong { (notes.join(", ")) } } };
+        let notes = step.notes();
+        let notes = html! { @if !notes.is_empty() { strong { (notes) } } };
         vec![step_link(params, runs, step), side(runs[0], step, &step.run), side(runs[1], step, &step.other), notes]
     };
     let rows: Vec<_> = shown.map(row).collect();

@@ -1,10 +1,12 @@
-//! Compares two runs: their inputs, their outputs, and each of their steps. `values.rs` compares the values.
+//! Compares two runs: their inputs, their outputs, and each of their steps. `values.rs` compares the values, and
+//! `last_good.rs` finds the other run.
 //!
 //! Steps are matched by their paths, so items are matched by their positions. A run lists only the items that have not
 //! succeeded. The others are compared by the counts and the output of their loop.
 //!
 //! Invariant: a value that can't be read is reported as not compared, and never as equal.
 
+mod last_good;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -15,36 +17,20 @@ use std::{
     time::Duration,
 };
 
-use quorus_proto::v1::{ListRunsRequest, PlannedStep, Run, RunStatus, StepState, StepStatus};
+use quorus_proto::v1::{PlannedStep, Run, StepState, StepStatus};
 use quorus_text::{self as text, tree};
 use serde::Serialize;
 
-pub use self::values::{Difference, Obstacle, Values};
-use crate::{
-    report::is_whole_run,
-    states::{self, Rollback},
+pub use self::{
+    last_good::{LastGood, last_good},
+    values::{Difference, Obstacle, Values},
 };
+use crate::states::{self, Rollback};
 
 /// The longest failure of a step, in characters.
 const FAILURE_MAX: usize = 200;
 /// A step is slower if it takes twice as long as in the other run, and at least this much longer.
 const SLOWER_BY_MS: u64 = 1000;
-
-/// Asks for the candidates of the last good run, the newest first. [`is_good`] chooses among them.
-pub fn good_runs(run: &Run) -> ListRunsRequest {
-    ListRunsRequest {
-        namespace: run.namespace.clone(),
-        workflow: run.workflow.clone(),
-        statuses: vec![RunStatus::Succeeded.into()],
-        started_before: run.started_at,
-        ..ListRunsRequest::default()
-    }
-}
-
-/// True for a success that has executed the whole workflow: no dry run, and no redrive of an item.
-pub fn is_good(run: &Run) -> bool {
-    run.status() == RunStatus::Succeeded && is_whole_run(run)
-}
 
 /// How a run differs from another one.
 #[derive(Debug, Serialize)]
@@ -115,6 +101,14 @@ impl Step {
     /// Its path, with the name of its item.
     pub fn name(&self) -> String {
         text::named(&self.step, if self.run.item_name.is_empty() { &self.other.item_name } else { &self.run.item_name })
+    }
+
+    /// What differs, such as `output, slower`. Empty if nothing does.
+    pub fn notes(&self) -> String {
+        let aspect = self.differs_in.map(|aspect| if aspect == Aspect::Result { "result" } else { "output" });
+        let unread = (!self.output.not_compared.is_empty()).then_some("not all compared");
+        let notes: Vec<_> = [aspect, self.slower.then_some("slower"), unread].into_iter().flatten().collect();
+        notes.join(", ")
     }
 }
 

@@ -2,7 +2,7 @@
 
 use prost_types::Timestamp;
 use quorus_proto::v1::{
-    CompensationState, Payload, RunParent, ScopeCounts,
+    CompensationState, Payload, ScopeCounts,
     StepStatus::{Cancelled, Failed, Succeeded},
 };
 
@@ -64,14 +64,6 @@ fn failures_that_begin_alike_differ() {
 fn a_step_of_only_one_version_differs() {
     let comparison = compared(vec![ended("a", Succeeded, 1)], vec![ended("a", Succeeded, 1), ended("b", Succeeded, 2)]);
     assert_eq!(told(&comparison), ["b: not in this version here, succeeded in the other run"]);
-}
-
-#[test]
-fn dry_runs_and_redrives_are_not_good_runs() {
-    let good = Run { status: RunStatus::Succeeded.into(), ..Run::default() };
-    let child = Run { run_uid: "a1".into(), parent: Some(RunParent::default()), ..good.clone() };
-    let runs = [child.clone(), Run { run_id: "redrive-a1".into(), ..child }, Run { dry_run: true, ..good }];
-    assert_eq!(runs.each_ref().map(is_good), [true, false, false]);
 }
 
 #[test]
