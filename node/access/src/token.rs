@@ -2,8 +2,8 @@
 //!
 //! Everything that a token says of itself is checked against what an administrator has said of its issuer: the issuer
 //! has to be known, the audience has to be this cluster, and the algorithm has to be one with public keys.
-//! Keys come only from the issuer, never from a token's header. The crate `jsonwebtoken` reads them, but no tokens: it
-//! refuses those with ES512.
+//! Keys come only from the issuer, never from a token's header. The crate `jsonwebtoken` reads them, and verifies
+//! signatures. It does not read tokens, because it refuses those with ES512, and has its own clock.
 //!
 //! [`claims`] reads the claims of a verified token, and [`id`] has the ids by which tokens are revoked.
 
