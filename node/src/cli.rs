@@ -25,7 +25,7 @@ use quorus_node_base::observe::diagnostics;
 use quorus_node_base::{
     config::{Drill, Invalid, print},
     folder,
-    net::addresses::{AllowedAddresses, Cidr},
+    net::addresses::{AllowedAddresses, IpNet},
     version::Version,
 };
 use quorus_raft::disk::{RocksDisk, RocksOptions};
@@ -248,7 +248,7 @@ fn accept_copy(data_dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Says how steps may call an address, or fails with the reason why they may not.
-fn reach(address: IpAddr, allowed: Vec<Cidr>) -> anyhow::Result<String> {
+fn reach(address: IpAddr, allowed: Vec<IpNet>) -> anyhow::Result<String> {
     AllowedAddresses::new(allowed).check(address).map_err(|refusal| anyhow::anyhow!("{address} {refusal}"))?;
     let is_private = AllowedAddresses::default().check(address).is_err();
     let condition = if is_private { " that say `allow_private: true`" } else { "" };

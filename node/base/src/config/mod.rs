@@ -30,7 +30,7 @@ pub use self::{
     problem::{Invalid, Origin, Problem},
     resolve::{Resolved, resolve},
 };
-use crate::{net::addresses::Cidr, trust::Files};
+use crate::{net::addresses::IpNet, trust::Files};
 
 /// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub struct Config {
     pub builtin_concurrency: u32,
     /// Private address ranges that `http`, `gate` and `emit` steps may call. Public addresses are
     /// always allowed.
-    pub http_allow_private: Vec<Cidr>,
+    pub http_allow_private: Vec<IpNet>,
     /// Set if `quorus drill` has started the node. This is no setting.
     pub drill: Option<Drill>,
     /// The folder with a file for each secret.

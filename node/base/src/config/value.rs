@@ -9,7 +9,10 @@ use quorus_engine::Timestamp;
 use reqwest::Url;
 
 pub use crate::net::host_port;
-use crate::net::{addresses::Cidr, http_url};
+use crate::net::{
+    addresses::{self, IpNet},
+    http_url,
+};
 
 /// Parses a duration such as `30s`, `500ms`, `1h 30m` or `2d`, in whole milliseconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
@@ -31,8 +34,8 @@ pub fn format_duration(duration: Duration) -> String {
 }
 
 /// Parses address ranges that are separated by commas. An empty text is an empty list.
-pub fn cidrs(text: &str) -> Result<Vec<Cidr>, String> {
-    text.split(',').map(str::trim).filter(|range| !range.is_empty()).map(str::parse).collect()
+pub fn cidrs(text: &str) -> Result<Vec<IpNet>, String> {
+    text.split(',').map(str::trim).filter(|range| !range.is_empty()).map(addresses::range).collect()
 }
 
 /// Parses an http or https URL. An empty text is `None`.

@@ -4,51 +4,21 @@
 //! The author of a workflow chooses the URLs, but must not reach everything that the node can
 //! reach: its own ports, its neighbours in the network, and the metadata service of its cloud.
 
-use std::{
-    fmt,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    str::FromStr,
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+pub use ipnet::IpNet;
+use ipnet::{Ipv4Net, Ipv6Net};
 use reqwest::Url;
 
 use super::http_url;
 
-/// A range of addresses, for example `10.0.0.0/8`, `fd00::/8` or `127.0.0.1`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cidr {
-    address: IpAddr,
-    bits: u8,
-}
-
-impl Cidr {
-    /// True if the address is in the range.
-    pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.address, address) {
-            (IpAddr::V4(range), IpAddr::V4(address)) => in_range_v4(address, range, self.bits),
-            (IpAddr::V6(range), IpAddr::V6(address)) => in_range_v6(address, range, self.bits),
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
-    }
-}
-
-impl FromStr for Cidr {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("'{text}' is not a range of addresses; write for example 10.0.0.0/8 or 192.168.1.7");
-        let (address, bits) = text.trim().split_once('/').map_or((text.trim(), None), |(address, bits)| (address, Some(bits)));
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Ok(most), |bits| bits.parse().map_err(|_| wrong()))?;
-        if bits > most { Err(wrong()) } else { Ok(Self { address, bits }) }
-    }
-}
-
-impl fmt::Display for Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.bits)
-    }
+/// Parses a range of addresses such as `10.0.0.0/8` or `fd00::/8`, or a single address.
+///
+/// # Errors
+/// If the text is neither.
+pub fn range(text: &str) -> Result<IpNet, String> {
+    let range = if text.contains('/') { text.parse().ok() } else { text.parse::<IpAddr>().ok().map(IpNet::from) };
+    range.ok_or_else(|| format!("'{text}' is not a range of addresses; write for example 10.0.0.0/8 or 192.168.1.7"))
 }
 
 /// Ranges that are treated as not public. IANA's registry of special-purpose addresses calls some
@@ -120,14 +90,14 @@ pub enum Refusal {
 /// The addresses that a node may call.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedAddresses {
-    allowed: Vec<Cidr>,
+    allowed: Vec<IpNet>,
     /// If set, URLs may have no other hosts.
     hosts: Option<Vec<String>>,
 }
 
 impl AllowedAddresses {
     /// Allows public addresses, and the given ranges.
-    pub fn new(allowed: Vec<Cidr>) -> Self {
+    pub fn new(allowed: Vec<IpNet>) -> Self {
         Self { allowed, hosts: None }
     }
 
@@ -148,8 +118,7 @@ impl AllowedAddresses {
 
     /// Allows every address except metadata services.
     pub fn everywhere() -> Self {
-        let all = |address: IpAddr| Cidr { address, bits: 0 };
-        Self::new(vec![all(Ipv4Addr::UNSPECIFIED.into()), all(Ipv6Addr::UNSPECIFIED.into())])
+        Self::new(vec![Ipv4Net::default().into(), Ipv6Net::default().into()])
     }
 
     /// Returns an error if the address must not be called.
@@ -163,10 +132,10 @@ impl AllowedAddresses {
             IpAddr::V4(_) => address,
         };
         let special = match address {
-            IpAddr::V4(four) => SPECIAL_V4.iter().any(|(range, bits)| in_range_v4(four, Ipv4Addr::from(*range), *bits)),
-            IpAddr::V6(six) => SPECIAL_V6.iter().any(|(range, bits)| in_range_v6(six, Ipv6Addr::from(*range), *bits)),
+            IpAddr::V4(four) => SPECIAL_V4.iter().any(|(range, bits)| Ipv4Net::new_assert((*range).into(), *bits).contains(&four)),
+            IpAddr::V6(six) => SPECIAL_V6.iter().any(|(range, bits)| Ipv6Net::new_assert((*range).into(), *bits).contains(&six)),
         };
-        if !special || self.allowed.iter().any(|range| range.contains(address)) { Ok(()) } else { Err(Refusal::Private) }
+        if !special || self.allowed.iter().any(|range| range.contains(&address)) { Ok(()) } else { Err(Refusal::Private) }
     }
 }
 
@@ -204,16 +173,6 @@ fn embedded_v4(address: Ipv6Addr) -> Option<Ipv4Addr> {
         (0x2002, ..) => Some(four(b, c)),
         _ => None,
     }
-}
-
-fn in_range_v4(address: Ipv4Addr, range: Ipv4Addr, bits: u8) -> bool {
-    let shift = 32 - u32::from(bits.min(32));
-    u64::from(u32::from(address)) >> shift == u64::from(u32::from(range)) >> shift
-}
-
-fn in_range_v6(address: Ipv6Addr, range: Ipv6Addr, bits: u8) -> bool {
-    let shift = 128 - u32::from(bits.min(128));
-    u128::from(address).checked_shr(shift).unwrap_or(0) == u128::from(range).checked_shr(shift).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -259,7 +218,7 @@ mod tests {
 
     #[test]
     fn an_operator_can_allow_ranges() {
-        let allowed_addresses = AllowedAddresses::new(vec!["10.1.0.0/16".parse().unwrap(), "::1".parse().unwrap()]);
+        let allowed_addresses = AllowedAddresses::new(vec!["10.1.0.0/16".parse().unwrap(), range("::1").unwrap()]);
         assert!(
             allows(&allowed_addresses, "10.1.255.1") && allows(&allowed_addresses, "::ffff:10.1.0.1") && allows(&allowed_addresses, "::1")
         );
@@ -270,7 +229,7 @@ mod tests {
 
     #[test]
     fn metadata_of_clouds_is_refused_whatever_is_allowed_and_however_it_is_written() {
-        let all = AllowedAddresses::new(vec!["0.0.0.0/0".parse().unwrap(), "::/0".parse().unwrap(), "169.254.169.254".parse().unwrap()]);
+        let all = AllowedAddresses::new(vec!["0.0.0.0/0".parse().unwrap(), "::/0".parse().unwrap(), range("169.254.169.254").unwrap()]);
         let metadata = [
             "169.254.169.254",
             "169.254.170.2",
@@ -307,11 +266,11 @@ mod tests {
     #[test]
     fn ranges_are_read_and_written_back() {
         for text in ["10.0.0.0/8", "127.0.0.1/32", "fd00::/8"] {
-            assert_eq!(text.parse::<Cidr>().unwrap().to_string(), text);
+            assert_eq!(range(text).unwrap().to_string(), text);
         }
-        assert_eq!("10.0.0.1".parse::<Cidr>().unwrap().to_string(), "10.0.0.1/32");
+        assert_eq!(range("10.0.0.1").unwrap().to_string(), "10.0.0.1/32");
         for wrong in ["", "10.0.0.0/33", "ten", "10.0.0.0/-1", "::/129", "10.0.0.0/8/8"] {
-            assert!(wrong.parse::<Cidr>().is_err(), "{wrong}");
+            assert!(range(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -393,7 +393,7 @@ mod tests {
         assert!(matches!(error, Err(CallError::AddressRefused { .. })));
         assert_eq!(stub.requests().len(), 0, "no server was called");
         // One loopback address is allowed. A redirect to another one is refused.
-        let some = Outgoing::new(AllowedAddresses::new(vec!["127.0.0.1".parse().unwrap()]));
+        let some = Outgoing::new(AllowedAddresses::new(vec!["127.0.0.1/32".parse().unwrap()]));
         let held = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
         let other = held.local_addr().unwrap();
         let away = |status: u16| format!("{}/redirect?status={status}&to=http://{other}/ok", stub.base());
