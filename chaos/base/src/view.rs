@@ -105,9 +105,8 @@ impl View {
     }
 
     /// The newest format of stored data that a node reports as active; None if no node answered.
-    /// Programs of the first release know only format 1, and report none.
     pub fn format(&self) -> Option<u32> {
-        self.answers.values().flatten().map(|answer| answer.format.as_ref().map_or(1, |format| format.active)).max()
+        self.answers.values().flatten().filter_map(|answer| Some(answer.format.as_ref()?.active)).max()
     }
 
     /// Shards that one of the given nodes leads.

@@ -34,9 +34,9 @@ const READY_PATIENCE: Duration = Duration::from_secs(60);
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
 /// How often the state of a node is checked.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// What a node logs that can't read its data, and how it ends: since format 2, and in the first release, which has
-/// no word for formats. `docs/operate/upgrade.md` promises this.
-const REFUSALS: [(&str, &str); 2] = [("reads only format", "exit status: 2"), ("can't read the system's state", "exit status: 1")];
+/// What a node logs that can't read its data, and how it ends. `docs/operate/upgrade.md` promises this.
+const REFUSAL: &str = "reads only format";
+const REFUSAL_STATUS: &str = "exit status: 2";
 
 /// A restart of several nodes, one after another.
 #[derive(Debug)]
@@ -194,7 +194,7 @@ async fn refusal(controller: &FaultController, node: u64, program: &Path) -> any
     };
     let said = fs::read(&log).with_context(|| format!("reading {}", log.display()))?;
     let said = String::from_utf8_lossy(said.get(usize::try_from(known)?..).unwrap_or_default());
-    if !REFUSALS.iter().any(|(refusal, ending)| said.contains(refusal) && status == *ending) {
+    if !said.contains(REFUSAL) || status != REFUSAL_STATUS {
         let last = said.lines().next_back().unwrap_or_default();
         bail!("{} ended with {status}, but not because of the format of the data: {last}", program.display());
     }

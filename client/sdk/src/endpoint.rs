@@ -167,8 +167,7 @@ impl Node {
         }
     }
 
-    /// Learns the id of the cluster from the metadata of an answer. Nodes of the first release do
-    /// not send it.
+    /// Learns the id of the cluster from the metadata of an answer.
     pub(crate) fn learn_cluster(&self, answer: &MetadataMap) {
         if let Some(cluster) = answer.get(CLUSTER_METADATA) {
             self.cluster.get_or_init(|| cluster.clone());

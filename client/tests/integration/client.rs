@@ -257,22 +257,6 @@ async fn a_watch_outlives_its_credential_if_that_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_watch_of_an_ended_run_shows_the_whole_history() {
-    let part = |sequences: &[u64]| {
-        let mut part = events(sequences, v1::RunStatus::Succeeded);
-        part.run.as_mut().unwrap().sequence = 4;
-        Ok(part)
-    };
-    let node = FakeNode::start(Script::default().on_watch(move |_, _| Ok(vec![part(&[1, 2]), part(&[3, 4])])));
-    let mut watch = client(&[&node.endpoint]).watch_run(v1::WatchRunRequest { run_id: "r1".to_owned(), ..Default::default() });
-    let mut sequences = Vec::new();
-    while let Some(item) = watch.next().await.unwrap() {
-        sequences.extend(item.events.iter().map(|event| event.sequence));
-    }
-    assert_eq!(sequences, [1, 2, 3, 4]);
-}
-
-#[tokio::test]
 async fn a_watch_notices_that_its_run_was_replaced() {
     let node = FakeNode::start(Script::default().on_watch(|request, _| {
         let mut item = events(&[], v1::RunStatus::Running);

@@ -41,7 +41,6 @@ pub struct Script {
     resume_workflow: Option<Answer<v1::ResumeWorkflowRequest, v1::ResumeWorkflowResponse>>,
     get_workflow: Option<Answer<v1::GetWorkflowRequest, v1::GetWorkflowResponse>>,
     list_workflows: Option<Answer<v1::ListWorkflowsRequest, v1::ListWorkflowsResponse>>,
-    versions: Option<Answer<v1::ListWorkflowVersionsRequest, v1::ListWorkflowVersionsResponse>>,
     list: Option<Answer<v1::ListRunsRequest, v1::ListRunsResponse>>,
     history: Option<Answer<v1::GetRunHistoryRequest, v1::GetRunHistoryResponse>>,
     cluster_status: Option<Answer<v1::GetClusterStatusRequest, v1::GetClusterStatusResponse>>,
@@ -73,7 +72,6 @@ impl Script {
     on!(on_resume_workflow, resume_workflow, v1::ResumeWorkflowRequest, v1::ResumeWorkflowResponse);
     on!(on_get_workflow, get_workflow, v1::GetWorkflowRequest, v1::GetWorkflowResponse);
     on!(on_list_workflows, list_workflows, v1::ListWorkflowsRequest, v1::ListWorkflowsResponse);
-    on!(on_versions, versions, v1::ListWorkflowVersionsRequest, v1::ListWorkflowVersionsResponse);
     on!(on_list, list, v1::ListRunsRequest, v1::ListRunsResponse);
     on!(on_history, history, v1::GetRunHistoryRequest, v1::GetRunHistoryResponse);
     on!(on_cluster_status, cluster_status, v1::GetClusterStatusRequest, v1::GetClusterStatusResponse);
@@ -288,9 +286,9 @@ impl WorkflowService for Script {
     }
     async fn list_workflow_versions(
         &self,
-        request: Request<v1::ListWorkflowVersionsRequest>,
+        _: Request<v1::ListWorkflowVersionsRequest>,
     ) -> Result<Response<v1::ListWorkflowVersionsResponse>, Status> {
-        answer(&self.versions, request)
+        Err(Status::unimplemented("not in the script"))
     }
     async fn delete_workflow(&self, request: Request<v1::DeleteWorkflowRequest>) -> Result<Response<v1::DeleteWorkflowResponse>, Status> {
         answer(&self.delete, request)

@@ -81,8 +81,7 @@ impl LastCheck<'_> {
         let text = format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n");
         let read = quorus_language::read_resources(&text, name).pop().context("the definition is empty")?;
         let definition = Definition::read(&read).with_context(|| format!("{kind} {name} is invalid: {:?}", read.diagnostics))?;
-        let once = || async { self.send(definition.apply(false).context("the API has no such call")?, Code::Ok).await };
-        insist(once).await.with_context(|| format!("applying {kind} {name}"))
+        insist(|| self.send(definition.apply(), Code::Ok)).await.with_context(|| format!("applying {kind} {name}"))
     }
 
     /// A workflow is deleted when its runs have ended.

@@ -18,8 +18,6 @@ pub(crate) struct Failure {
     code: u8,
     message: String,
     hint: String,
-    /// True if policies have denied the request.
-    is_policy_denial: bool,
     /// A command that repeats the request with the same id. It shows whether the request was
     /// carried out.
     repeat_command: String,
@@ -27,7 +25,7 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: String::new(), is_policy_denial: false, repeat_command: String::new() }
+        Self { code, message: message.into(), hint: String::new(), repeat_command: String::new() }
     }
 
     pub(crate) fn error(message: impl Into<String>) -> Self {
@@ -41,10 +39,6 @@ impl Failure {
     /// A failure whose message was already printed.
     pub(crate) fn silent(code: u8) -> Self {
         Self::new(code, "")
-    }
-
-    pub(crate) fn is_policy_denial(&self) -> bool {
-        self.is_policy_denial
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -146,7 +140,7 @@ impl From<Error> for Failure {
         }
         let is_told = error.api().is_some_and(|api| api.metadata.contains_key(quorus_proto::HAS_REMEDY_DETAIL));
         let hint = if is_told { "" } else { hint(&error) };
-        let failure = Self { is_policy_denial: error.reason() == "POLICY_DENIED", ..Self::new(error.exit_code(), message) };
+        let failure = Self::new(error.exit_code(), message);
         failure.hint(unusable_credential(error.reason()).unwrap_or_else(|| hint.to_owned()))
     }
 }

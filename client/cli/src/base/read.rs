@@ -24,7 +24,7 @@ pub(crate) fn yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serd
     serde_saphyr::from_str_with_options(&with_standard_tags(text), serde_saphyr::options! { coerce_quoted_scalars: true })
 }
 
-/// Says on stderr which tags of a file have no effect. Such a file is accepted, as it was by earlier releases.
+/// Says on stderr which tags of a file have no effect. Such a file is accepted.
 pub(crate) fn warn_of_tags(name: impl Display, text: &str) {
     for (line, tag) in ignored_tags(text) {
         term::note(&format!("warning: {name}:{line}: the YAML tag `{tag}` is ignored; remove it, or put the whole value in quotes\n"));

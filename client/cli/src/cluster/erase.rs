@@ -20,13 +20,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Where the data of a removed run may still be.
-const NOT_COVERED: [&str; 8] = [
+const NOT_COVERED: [&str; 7] = [
     "backups, exported runs, copies of data folders, and the disks of nodes that have left",
     "the logs and files of steps, audit logs, the logs of nodes, and traces",
     "values that other runs, definitions or pending events and notifications still have",
     "old versions of a workflow, until it is deleted and their runs are purged",
     "keys of limits that still count: erase again two days after the period of a budget, or a while after a rate has all its tokens",
-    "the texts of deleted workflows, concurrency keys and the keys of past budgets, unless format 6 is active",
     "run ids, which stay for at least seven days with the ids of their requests",
     "free blocks and snapshots of the file system: files are deleted, not overwritten",
 ];

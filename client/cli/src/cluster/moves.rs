@@ -27,8 +27,8 @@ pub(crate) async fn rebalance(globals: &Globals, dry_run: bool) -> Result<(), Fa
     let client = if dry_run { client::connect(globals)? } else { client::connect_to_wait(globals, None)? };
     let mut status = client.cluster_status().await?;
     if status.nodes.iter().all(|node| node.state() == NodeState::Unspecified) {
-        let failure = Failure::error("the node that answered runs an older quorusd, which moves no replicas");
-        return Err(failure.hint("`quorus cluster status` shows the versions"));
+        let failure = Failure::error("the node that answered does not know the state of the cluster yet");
+        return Err(failure.hint("see `quorus cluster status`"));
     }
     if dry_run {
         let (all, splits_pending) = (status.moves.len(), status.splits_pending);

@@ -164,7 +164,7 @@ pub(crate) fn state(node: &NodeStatus) -> String {
     }
 }
 
-/// A number that nodes of older versions don't report. Those report no state either.
+/// A number about a node. A node that has not read the state of the cluster yet knows neither that nor the states of nodes.
 pub(crate) fn known(node: &NodeStatus, number: u32) -> String {
     if node.state() == NodeState::Unspecified { "-".to_owned() } else { number.to_string() }
 }
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_an_older_version_reports_no_state() {
+    fn without_a_state_no_numbers_are_shown() {
         let old = row(&node(NodeState::Unspecified, 3, 0, 0));
         assert_eq!(old[5..], ["3", "-", "-", "", "-"].map(str::to_owned));
         let new = row(&node(NodeState::Drained, 0, 1, 5));

@@ -3,7 +3,7 @@
 use prost_reflect::DynamicMessage;
 use quorus_language::{
     DEFAULT_NAMESPACE, Diagnostic, Library, Loaded, ReadResource,
-    applying::{self, Call, Definition, KINDS, Kind, SET_LABEL, Stored},
+    applying::{self, Call, Definition, Kind, SET_LABEL, Stored},
     render,
 };
 use quorus_sdk::{
@@ -173,12 +173,12 @@ impl Resource {
         }
     }
 
-    /// Applies the definition. With `dry_run` the cluster only checks it, if the API has a dry run for its kind.
-    pub(crate) async fn apply(&self, client: &Client, dry_run: bool) -> Result<Applied, Failure> {
-        let Self::Workflow { loaded, .. } = self else { return Ok(apply(client, &self.definition(), dry_run).await?) };
+    /// Applies the definition by itself.
+    pub(crate) async fn apply(&self, client: &Client) -> Result<Applied, Failure> {
+        let Self::Workflow { loaded, .. } = self else { return Ok(apply(client, &self.definition()).await?) };
         // This method also fetches the mistakes that don't fit into an error.
         let definition = Some(apply_workflow_request::Definition::Workflow(loaded.workflow.clone()));
-        let answer = client.apply_workflow(v1::ApplyWorkflowRequest { definition, dry_run, ..Default::default() }).await?;
+        let answer = client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await?;
         Ok(Kind::of::<v1::Workflow>().applied(&render::dynamic(&answer)))
     }
 }
@@ -196,21 +196,6 @@ impl Name {
         Self { namespace: globals.namespace.clone().unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned()), ..self }
     }
 
-    /// All definitions of a set in a namespace, or else of those that the whole cluster shares. They are in the order in which they can
-    /// be deleted.
-    pub(crate) async fn of_set(client: &Client, namespace: Option<&str>, set: &str) -> Result<Vec<Self>, Error> {
-        let mut found = Vec::new();
-        for kind in KINDS.iter().filter(|kind| kind.is_shared == namespace.is_none()) {
-            let all = match list(client, kind, namespace.unwrap_or_default()).await {
-                // The cluster does not know the kind, or the caller may not use it. So there is nothing to delete.
-                Err(error) if !kind.is_workflow() && has_code(&error, &[Code::Unimplemented, Code::PermissionDenied]) => continue,
-                all => all?,
-            };
-            found.extend(all.into_iter().filter(|one| one.set() == Some(set)).map(|one| Self::of(kind, one.metadata)));
-        }
-        Ok(found)
-    }
-
     /// The cluster's answer about this definition. `version` is that of a workflow, or 0 for the latest.
     pub(super) async fn get(&self, client: &Client, version: u64) -> Result<DynamicMessage, Error> {
         send(client, self.kind.get(self.namespace_for(client), &self.name, version)).await
@@ -219,7 +204,7 @@ impl Name {
     /// Gets the definition that the cluster has under this name.
     pub(crate) async fn latest(&self, client: &Client) -> Result<Option<Latest>, Failure> {
         let answer = match self.get(client, 0).await {
-            Err(error) if has_code(&error, &[Code::NotFound]) => return Ok(None),
+            Err(error) if error.api().is_some_and(|api| api.code == Code::NotFound) => return Ok(None),
             answer => answer?,
         };
         let latest = |Stored { definition, version }| Latest { version, yaml: yaml(&definition), set: definition.set().map(str::to_owned) };
@@ -229,11 +214,6 @@ impl Name {
     /// Deletes the definition from the cluster. Returns the warnings.
     pub(crate) async fn delete(&self, client: &Client) -> Result<Vec<String>, Error> {
         Ok(self.kind.applied(&send(client, self.kind.delete(self.namespace_for(client), &self.name)).await?).warnings)
-    }
-
-    /// Deletes a definition that was just listed. If it is gone already, that counts as success.
-    pub(crate) async fn prune(&self, client: &Client) -> Result<(), Error> {
-        self.delete(client).await.map(drop).or_else(|error| if has_code(&error, &[Code::NotFound]) { Ok(()) } else { Err(error) })
     }
 
     fn namespace_for<'a>(&'a self, client: &'a Client) -> &'a str {
@@ -250,10 +230,9 @@ pub(crate) async fn list(client: &Client, kind: &'static Kind, namespace: &str) 
     Ok(found)
 }
 
-/// Applies a definition of any kind. Without a dry run for its kind, a dry run sends nothing.
-pub(crate) async fn apply(client: &Client, definition: &Definition, dry_run: bool) -> Result<Applied, Error> {
-    let Some(call) = definition.apply(dry_run) else { return Ok(Applied { changed: true, ..Applied::default() }) };
-    Ok(definition.kind.applied(&send(client, call).await?))
+/// Applies a definition of any kind.
+pub(crate) async fn apply(client: &Client, definition: &Definition) -> Result<Applied, Error> {
+    Ok(definition.kind.applied(&send(client, definition.apply()).await?))
 }
 
 async fn send(client: &Client, call: Call) -> Result<DynamicMessage, Error> {
@@ -263,8 +242,4 @@ async fn send(client: &Client, call: Call) -> Result<DynamicMessage, Error> {
 
 fn yaml(definition: &Definition) -> String {
     if definition.kind.is_workflow() { definition.yaml() } else { term::yaml(&definition.value()).unwrap_or_else(|_| definition.yaml()) }
-}
-
-fn has_code(error: &Error, codes: &[Code]) -> bool {
-    error.api().is_some_and(|api| codes.contains(&api.code))
 }

@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
 /// What the change of a definition will set off. The cluster tells only those who may apply it.
 async fn consequences(client: &Client, resource: &Resource, args: &Args, globals: &Globals) -> Vec<String> {
     let commit = v1::Commit { take_over: true, ..commit::of(std::slice::from_ref(resource), args.set.as_deref(), globals) };
-    let plan = commit::plan(client, &commit, false).await.ok().flatten();
+    let plan = commit::plan(client, &commit, false).await.ok();
     match plan.as_ref().and_then(|plan| plan.changes.first()).filter(|change| change.refusal.is_none()) {
         Some(change) => commit::consequences(change).collect(),
         None => {
@@ -115,7 +115,7 @@ async fn consequences(client: &Client, resource: &Resource, args: &Args, globals
 
 /// The differences between the cluster's definition and a new one, as a unified diff. Empty if
 /// there are none. A definition that names no set remains in the set that it has on the cluster.
-pub(crate) fn compare(resource: &mut Resource, latest: Option<&Latest>) -> String {
+fn compare(resource: &mut Resource, latest: Option<&Latest>) -> String {
     if let Some(set) = latest.and_then(|latest| latest.set.as_deref())
         && resource.set().is_none()
     {

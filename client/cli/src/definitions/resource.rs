@@ -52,10 +52,8 @@ pub(crate) fn read_all<M: Message + Name + Default>(paths: &[String]) -> Result<
 fn refuse_other_kind(document: &Source, wanted: &str) -> Result<(), Failure> {
     let is_other = |read: &quorus_language::ReadResource| read.kind != wanted && Kind::named(&read.kind).is_some();
     let Some(other) = read_resources(&document.text, &document.name).into_iter().find(is_other) else { return Ok(()) };
-    // Scripts may rely on these exit codes, which were released so.
-    let code = if wanted == v1::Limit::NAME { exit_code::USAGE } else { exit_code::ERROR };
     let message = format!("{}: `{}` is a {}, expected a {wanted}", document.name, other.name, other.kind);
-    Err(Failure::new(code, message).hint("`quorus apply` takes definitions of all kinds"))
+    Err(Failure::error(message).hint("`quorus apply` takes definitions of all kinds"))
 }
 
 /// False for an empty document, such as the one after a last `---`.
@@ -84,7 +82,7 @@ pub(crate) async fn apply_all<M: Message + Name + Default>(globals: &Globals, pa
     let (client, mut answers) = (client::connect(globals)?, Vec::new());
     for one in defined {
         let definition = Definition::of(&one.message);
-        let applied = definition::apply(&client, &definition, false).await.map_err(|error| one.refused(error))?;
+        let applied = definition::apply(&client, &definition).await.map_err(|error| one.refused(error))?;
         term::remark(globals, &format!("{} {} {}", definition.kind, definition.metadata.name, effect(applied.changed, false)));
         term::warn(globals, &applied.warnings);
         answers.push(applied.value);

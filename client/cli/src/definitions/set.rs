@@ -1,16 +1,13 @@
 //! Sets: definitions that are applied together, so that `apply --prune` and `diff --set` know which ones were removed from
 //! the files.
 
-use std::collections::{BTreeSet, HashSet};
-
-use quorus_language::applying::pruning;
 use quorus_sdk::{Client, v1};
 
 use super::apply::commit;
 use super::definition::{Name, Resource};
 use crate::{
     base::{Failure, Globals},
-    output::{term, text::plural},
+    output::text::plural,
 };
 
 /// Makes the definitions members of a set.
@@ -40,45 +37,9 @@ pub(crate) async fn stale(
     globals: &Globals,
 ) -> Result<Vec<Name>, Failure> {
     let commit = v1::Commit { prune: true, prune_namespaces: further.to_vec(), ..commit::of(resources, Some(set), globals) };
-    match commit::plan(client, &commit, true).await? {
-        Some(plan) => {
-            commit::warn_of_set(globals, &plan.warnings);
-            plan.changes.iter().map(commit::name).collect()
-        }
-        None => stale_in_lists(client, resources, set, further, globals).await,
-    }
-}
-
-/// Like [`stale`], for clusters before format 5. Only searches the namespaces that the files or the options name.
-pub(super) async fn stale_in_lists(
-    client: &Client,
-    resources: &[Resource],
-    set: &str,
-    further: &[String],
-    globals: &Globals,
-) -> Result<Vec<Name>, Failure> {
-    let default = default_namespace(globals);
-    let kept: HashSet<Name> = resources.iter().map(|resource| resource.name().in_namespace(globals)).collect();
-    let named: BTreeSet<&str> = kept.iter().filter(|name| !name.kind.is_shared).map(|name| name.namespace.as_str()).collect();
-    let mut namespaces: BTreeSet<&str> = further.iter().chain([&default]).map(String::as_str).chain(named.iter().copied()).collect();
-    if namespaces.remove(pruning::ALL_NAMESPACES) {
-        term::remark(globals, "warning: until the cluster has format 5, `*` finds no further namespaces; name each of them");
-    }
-    let mut stale = Vec::new();
-    for namespace in namespaces {
-        let found = Name::of_set(client, Some(namespace), set).await?;
-        if pruning::is_asked(namespace, &default, &named, further) {
-            let found = found.into_iter().map(|name| Name { namespace: namespace.to_owned(), ..name });
-            stale.extend(found.filter(|name| !kept.contains(name)));
-        } else if !found.is_empty() {
-            let warning = pruning::other_namespace(namespace, found.len());
-            term::warn(globals, &[format!("{}; {}", warning.message, warning.hint.as_deref().unwrap_or_default())]);
-        }
-    }
-    // Shared definitions come last, because other definitions may use them.
-    let shared = Name::of_set(client, None, &shared_set(globals, set)).await?;
-    stale.extend(shared.into_iter().filter(|name| !kept.contains(name)));
-    Ok(stale)
+    let plan = commit::plan(client, &commit, true).await?;
+    commit::warn_of_set(globals, &plan.warnings);
+    plan.changes.iter().map(commit::name).collect()
 }
 
 /// Fails if more definitions would be deleted than `--max-deletions` allows.

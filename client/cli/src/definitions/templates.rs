@@ -135,7 +135,7 @@ pub(crate) async fn with_cluster(sources: &[Source], globals: &Globals) -> Resul
 async fn find(client: &Client, namespace: &str, name: &str, with_copies: bool) -> Result<Option<v1::TemplateStatus>, Failure> {
     let request = v1::ListTemplatesRequest { namespace: namespace.to_owned(), name: name.to_owned(), with_copies, with_shared: false };
     match client.list_templates(request).await {
-        Err(error) if error.api().is_some_and(|api| matches!(api.code, Code::NotFound | Code::Unimplemented)) => Ok(None),
+        Err(error) if error.api().is_some_and(|api| api.code == Code::NotFound) => Ok(None),
         answer => Ok(answer?.templates.into_iter().next()),
     }
 }

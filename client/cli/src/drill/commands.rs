@@ -39,8 +39,6 @@ exec 3<&0 </dev/null
 ) >/dev/null 2>&1 &
 exec sh -c "$1" 3<&-
 "#;
-/// A setting of workers that has nothing to do with a cluster.
-const KEPT_FOR_WORKERS: &str = "QUORUS_STEP_COMPAT";
 
 /// A command in a process group of its own.
 struct Group {
@@ -86,7 +84,7 @@ impl Workers {
     pub(super) fn start(&mut self, commands: &[String], variables: &[(&str, OsString)]) -> Result<(), Failure> {
         for command in commands {
             let group = Group::start(command, true, |shell| {
-                for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name) && name != KEPT_FOR_WORKERS) {
+                for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
                     shell.env_remove(name);
                 }
                 shell.envs(variables.iter().cloned());

@@ -94,7 +94,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let ended = async {
         let (link, client) = (listener.accept().await?, client::connect_to_wait(globals, None)?);
         for resource in &setup.resources {
-            resource.apply(&client, false).await.map_err(|failure| failure.within(resource.source()))?;
+            resource.apply(&client).await.map_err(|failure| failure.within(resource.source()))?;
         }
         workers.start(&settings.workers, &local.variables(&local_args, &setup))?;
         let request = v1::StartRunRequest { workflow: setup.workflow.name.clone(), input, ..Default::default() };

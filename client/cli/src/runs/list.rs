@@ -78,8 +78,6 @@ async fn once(args: &Args, globals: &Globals) -> Result<(), Failure> {
     let filter = args.words.iter().map(|word| searched(word)).chain([args.select.text()]).collect::<Vec<_>>().join(" ").trim().to_owned();
     let (scope, max_staleness, is_filtered) = (args.scope, args.staleness.wire(), !filter.is_empty());
     let namespace = if scope.all_namespaces { "*" } else { "" }.to_owned();
-    // An older node would find no runs in `*`, but refuses this call.
-    scope.names(&client).await?;
     if args.count {
         let counted = client.count_runs(v1::CountRunsRequest { namespace, filter, max: args.max, max_staleness }).await?;
         return term::print_as(globals, || render::value(&counted), || counts(&counted));

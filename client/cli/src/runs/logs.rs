@@ -139,8 +139,6 @@ async fn new_lines(client: &Client, run: &v1::Run, args: &Args, shown: &mut Show
         attempt: args.attempt.unwrap_or_default(),
     };
     let mut answer = client.get_run_logs(request).await?;
-    // Nodes of older versions send the lines of all attempts.
-    answer.lines.retain(|line| args.attempt.is_none_or(|attempt| attempt == line.attempt));
     // A silent node may have the lines of a gap. If it stays silent, a remark at the end says that they are missing.
     let hides_gaps = args.follow && !answer.missing_nodes.is_empty();
     answer.lines.retain(|line| !(hides_gaps && line.stream == "gap"));

@@ -181,7 +181,7 @@ async fn execute(
 ) -> Result<v1::Run, Failure> {
     let client = client::connect_to_wait(globals, None)?;
     for resource in &setup.resources {
-        resource.apply(&client, false).await.map_err(|failure| failure.within(resource.source()))?;
+        resource.apply(&client).await.map_err(|failure| failure.within(resource.source()))?;
     }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let input = request.input.clone();

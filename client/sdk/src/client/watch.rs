@@ -106,7 +106,7 @@ impl Client {
             (last, is_whole) = (item.run.or(last), item.whole_run);
         }
         let run = self.decrypted(last.ok_or(Error::Incomplete("run"))?);
-        // Nodes of the first versions don't send the whole run, and a large one does not fit into a message.
+        // A large run does not fit into a message.
         let is_complete = is_whole && run.references == 0 && run.more_steps.is_empty();
         if is_complete || !whole_run { Ok(run) } else { self.try_whole_run(&run).await }
     }
@@ -172,9 +172,8 @@ impl RunWatch {
                 return Err(Error::RunReplaced { run_id: run.run_id.clone() });
             }
             self.request.run_uid.clone_from(&run.run_uid);
-            // Nodes of the first release send the final status already with the first part of a
-            // long history. So the watch ends only when all events were received.
-            self.ended = is_final(run.status()) && self.request.from_sequence > run.sequence;
+            // A node sends the final status only with the last event.
+            self.ended = is_final(run.status());
         }
         Ok((item.run.is_some() || !item.events.is_empty()).then_some(item))
     }

@@ -77,19 +77,19 @@ impl Received {
 impl TaskContext {
     /// From now on, code that does not fit the journal blocks the function until other code is there, and each step has its own attempts.
     pub fn make_repairable(&self) {
-        self.reported.calls.lock().is_repairable = self.task.format >= 6;
+        self.reported.calls.lock().is_repairable = true;
     }
 
     /// If the step is cancelled after the function's first call, the function gets one more attempt. There its open call returns
     /// [`TaskError::Cancelled`], and later steps are executed. It must not wait then.
     pub fn tidy_up(&self) {
-        self.reported.calls.lock().tidies_up = self.task.format >= 6;
+        self.reported.calls.lock().tidies_up = true;
     }
 
     /// Polls each `receive` once before it is suspended, and ignores the answer. So a simulation has polls whose answers are lost.
     #[doc(hidden)]
     pub fn poll_in_vain(&self) {
-        self.reported.calls.lock().polls = self.task.format >= 6;
+        self.reported.calls.lock().polls = true;
     }
 
     /// Returns the error with which the function ends its round. It begins again with this input and an empty journal.
@@ -215,7 +215,6 @@ impl TaskContext {
         let entry = match self.next_recorded().map(|index| &self.task.journal[index]) {
             _ if end.is_some() => return Err(end.and_then(Result::err).unwrap_or(TaskError::Released)),
             _ if turn.is_err() => Err(invalid("a durable function makes its calls one after another, and steps can't nest")),
-            _ if !self.task.has_journal => Err(invalid("durable functions need a cluster with format 5; upgrade all nodes")),
             Some(entry) if entry.kind() == kind && entry.name == name => Ok(entry.clone()),
             Some(entry) => Err(order_changed(&format!("call {} is `{name}`", done + 1), entry)),
             None if self.learns_of_stop() => return Err(TaskError::Cancelled { nothing_done: false }),

@@ -48,10 +48,7 @@ pub(super) async fn progress(context: &ServiceContext, call: &RequestContext) ->
 fn of_all(context: &ServiceContext, mut nodes: Vec<NodeErasure>, missing: Vec<NodeId>) -> Vec<NodeErasure> {
     nodes.push(context.erasure.status(context.node_id, &context.host));
     for node_id in missing {
-        let detail = match context.liveness.seen(node_id).filter(|seen| seen.version != env!("CARGO_PKG_VERSION")) {
-            Some(seen) => format!("it does not take the request; it runs version {}, and erasing needs 0.5.0 or later", seen.version),
-            None => "it does not answer".to_owned(),
-        };
+        let detail = "it does not answer".to_owned();
         nodes.push(NodeErasure { node_id, state: ErasureState::Unreachable.into(), detail, requested_at: None });
     }
     nodes.sort_by_key(|node| node.node_id);

@@ -71,11 +71,8 @@ async fn digest_of(
     let channel = context.peers.channel(node).ok().filter(|_| context.liveness.seen(node).is_some()).ok_or_else(silent)?;
     let mut client = ClusterServiceClient::new(channel);
     let asked = client.compare_replicas(call.forward(v1::CompareReplicasRequest { shard, index }));
-    match context.liveness.while_answering(node, asked).await.ok_or_else(silent)? {
-        Ok(answer) => answer.into_inner().replicas.pop().ok_or_else(silent),
-        Err(error) if error.code() == Code::Unimplemented => Err(Status::unimplemented("the node runs a version before 0.4.0")),
-        Err(error) => Err(error),
-    }
+    let answer = context.liveness.while_answering(node, asked).await.ok_or_else(silent)??;
+    answer.into_inner().replicas.pop().ok_or_else(silent)
 }
 
 async fn own_digest(context: &ServiceContext, shard: ShardId, index: Index) -> Result<v1::ReplicaDigest, Status> {

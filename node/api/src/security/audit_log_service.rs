@@ -44,14 +44,11 @@ impl AuditLogService for Api {
             let (entries, next) = kept_changes(&self.context, &query, limit)?;
             (entries, next, Vec::new())
         } else {
-            let (log, own, newest_first) = (self.context.audit.clone(), query.clone(), query.newest_first);
+            let (log, own) = (self.context.audit.clone(), query.clone());
             let here = tokio::task::spawn_blocking(move || log.read(&own, limit));
             let there = |channel| {
                 let request = request_context.forward(message.clone());
-                async move {
-                    let answer = client(channel).list_audit_entries(request).await?;
-                    if answer.get_ref().newest_first == newest_first { Ok(answer) } else { Err(Status::unimplemented("an older version")) }
-                }
+                async move { client(channel).list_audit_entries(request).await }
             };
             let (here, (mut answers, missing)) = tokio::join!(here, ask_others(&self.context, &request_context, there));
             let (lines, next) = here.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))?;
@@ -193,8 +190,6 @@ fn merge(
     let read_until = read_until.map(|answer| position(&answer.next_page_token).ok_or_else(errors::bad_page_token));
     let mut next = read_until.collect::<Result<Vec<_>, _>>()?.into_iter().min_by(|one, other| query.order(*one, *other));
     let mut entries: Vec<_> = answers.into_iter().flat_map(|answer| answer.entries).collect();
-    // Nodes of older versions send their reads, too.
-    entries.retain(|entry| !query.omits(&entry.method, &entry.verdict));
     entries.sort_by(|one, other| query.order(place(one), place(other)));
     if let Some(end) = next {
         entries.retain(|entry| query.order(place(entry), end).is_le());

@@ -94,13 +94,9 @@ impl SizeLimit {
     }
 }
 
-/// True for callers that accept the largest messages without a metadata entry: other nodes, and the
-/// client library of the first release. That library is recognised by its user agent and by the
-/// deadline that each of its calls has.
+/// True for other nodes, which accept the largest messages without a metadata entry.
 fn takes_largest(metadata: &MetadataMap) -> bool {
-    let agent = metadata.get("user-agent").and_then(|agent| agent.to_str().ok()).unwrap_or_default();
-    let is_released_client = agent.starts_with("tonic/") && metadata.contains_key("grpc-timeout");
-    metadata.contains_key(FORWARDED) || metadata.contains_key(RELAYED) || is_released_client
+    metadata.contains_key(FORWARDED) || metadata.contains_key(RELAYED)
 }
 
 #[cfg(test)]
@@ -123,13 +119,7 @@ mod tests {
             SizeLimit::of(&metadata(entries)).map(SizeLimit::bytes).map_err(|status| status.message().to_owned())
         };
         assert_eq!(size_limit(&[("user-agent", "grpc-python/1.62.0"), ("grpc-timeout", "9S")]), Ok(4 * MIB));
-        assert_eq!(size_limit(&[("user-agent", "tonic/0.14.2")]), Ok(4 * MIB), "the library's own default");
-        assert_eq!(
-            size_limit(&[("user-agent", "tonic/0.14.2"), ("grpc-timeout", "9999950u")]),
-            Ok(MESSAGE_BYTES_MAX),
-            "the released client"
-        );
-        assert_eq!(size_limit(&[(FORWARDED, "1")]), Ok(MESSAGE_BYTES_MAX), "a released node");
+        assert_eq!(size_limit(&[(FORWARDED, "1")]), Ok(MESSAGE_BYTES_MAX), "another node");
         assert_eq!(size_limit(&[(FORWARDED, "1"), (MAX_MESSAGE_METADATA, "100000")]), Ok(100_000), "its caller decides");
         assert_eq!(size_limit(&[(MAX_MESSAGE_METADATA, "99999999999")]), Ok(MESSAGE_BYTES_MAX));
         for bad in ["", "-1", "4MB", "1000"] {

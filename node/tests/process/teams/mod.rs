@@ -1,5 +1,6 @@
 //! Tests of several teams on one cluster, with the command line.
 
+mod applying;
 mod commits;
 mod credentials;
 mod family;

@@ -353,11 +353,7 @@ impl WorkerRegistry {
 
     /// Forwards a leader's answer to an outcome. Returns the log lines that have waited for it.
     pub fn reported(&mut self, reported: peer::ReportedOutcome) -> WaitingLines {
-        let Some(mut ack) = reported.ack else { return Vec::new() };
-        // Leaders of an older version send the message in the field `reason`.
-        if !ack.accepted && ack.message.is_empty() {
-            ack.message = std::mem::replace(&mut ack.reason, reason::STALE_LEASE.to_owned());
-        }
+        let Some(ack) = reported.ack else { return Vec::new() };
         let Some(session) = self.sessions.get_mut(&reported.session) else { return Vec::new() };
         let mut lines = vec![(ack.lease.clone(), session.claims.remove(&ack.lease))];
         lines.retain(|(_, lines)| ack.accepted && !lines.is_empty());

@@ -179,7 +179,7 @@ impl Round<'_> {
 
     /// Applies or deletes a definition with the method of its kind. Returns true if that has changed something.
     async fn define(&self, definition: &Definition, exists: bool) -> Result<bool, Error> {
-        let call = definition.apply(false).filter(|_| exists).unwrap_or_else(|| definition.kind.delete("default", &self.name));
+        let call = if exists { definition.apply() } else { definition.kind.delete("default", &self.name) };
         match self.client.unary(&call.path, call.request, call.codec).await {
             Ok(answer) => Ok(!exists || definition.kind.applied(&answer).changed),
             Err(error) if !exists && has_code(&error, &[Code::NotFound]) => Ok(false),

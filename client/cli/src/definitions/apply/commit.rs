@@ -1,11 +1,10 @@
 //! Has the cluster apply all definitions of a command, or none.
 
-use quorus_language::applying::{Applied, Kind, SETS_OFF, pruning::OTHER_NAMESPACE};
+use quorus_language::applying::{Applied, Kind, SETS_OFF};
 use quorus_sdk::{
     ApiError, Client, Error,
     v1::{self, DefinitionEffect as Effect},
 };
-use tonic::Code;
 
 use super::{
     Args,
@@ -26,16 +25,9 @@ pub(crate) fn of(resources: &[Resource], set: Option<&str>, globals: &Globals) -
     v1::Commit { namespace: set::default_namespace(globals), definitions, set: set.unwrap_or_default().to_owned(), ..Default::default() }
 }
 
-/// What a commit would do. `None` if the cluster has no commits yet.
-pub(crate) async fn plan(
-    client: &Client,
-    commit: &v1::Commit,
-    deletions_only: bool,
-) -> Result<Option<v1::PlanDefinitionsResponse>, Failure> {
-    match client.plan_definitions(v1::PlanDefinitionsRequest { commit: Some(commit.clone()), principal: None, deletions_only }).await {
-        Err(error) if error.reason() == "FORMAT_NOT_ACTIVE" || error.api().is_some_and(|api| api.code == Code::Unimplemented) => Ok(None),
-        plan => Ok(Some(plan?)),
-    }
+/// What a commit would do.
+pub(crate) async fn plan(client: &Client, commit: &v1::Commit, deletions_only: bool) -> Result<v1::PlanDefinitionsResponse, Error> {
+    client.plan_definitions(v1::PlanDefinitionsRequest { commit: Some(commit.clone()), principal: None, deletions_only }).await
 }
 
 /// The definition that a change is about.
@@ -69,9 +61,7 @@ pub(super) async fn run(
     }
     let mut deleted: Vec<Name> = planned.into_iter().skip(resources.len()).map(|(name, ..)| name).collect();
     // The set may have got further members since the plan. Only `--yes` agrees to their deletion.
-    // During an upgrade, the leader may also be a node of 0.4.0, which would prune the namespaces that the plan leaves alone.
-    let spares_namespaces = plan.warnings.iter().any(|warning| warning.code == OTHER_NAMESPACE);
-    let most = if args.yes && !spares_namespaces { args.max_deletions } else { Some(deleted.len()) };
+    let most = if args.yes { args.max_deletions } else { Some(deleted.len()) };
     commit.max_deletions = most.map(|most| u32::try_from(most).unwrap_or(u32::MAX));
     let done = client.apply_definitions(v1::ApplyDefinitionsRequest { commit: Some(commit), principal: None }).await?;
 
@@ -115,14 +105,12 @@ fn planned(change: &v1::DefinitionChange) -> Result<(Name, Change, u64), Failure
 fn refusal(change: &v1::DefinitionChange, resource: Option<&Resource>) -> Option<Failure> {
     let v1::DefinitionRefusal { code, reason, message, has_remedy } = change.refusal.clone()?;
     let is_in_use = reason == "WORKFLOW_IN_USE";
-    // Nodes before 0.5.0 send only the sentence.
-    let has_remedy = has_remedy.unwrap_or_else(|| !message.contains("by runs"));
     let error = ApiError { reason, ..tonic::Status::new(code.into(), message).into() };
     let what = format!("{} {}", change.kind.to_lowercase(), change.name);
     let failure = Failure::from(Error::Api(error.into()));
     Some(match resource {
         Some(resource) => failure.within(&format!("{}: {what}", resource.source())),
-        None if is_in_use && has_remedy => failure.hint(""),
+        None if is_in_use && has_remedy == Some(true) => failure.hint(""),
         None if is_in_use => failure.hint("wait for the runs or cancel them, or apply the other changes now with --keep-in-use"),
         None => failure.within(&format!("{what} can't be deleted")),
     })

@@ -4,12 +4,11 @@
 //! reported together. Then the command makes a plan of the changes, and asks the person at the
 //! terminal to confirm it. Only after that does it change anything.
 //!
-//! - `commit` has the cluster apply all definitions or none. `singly` is for clusters that can't do that yet.
+//! - `commit` has the cluster apply all definitions or none.
 //! - `changes` shows the plan, and what was done.
 
 mod changes;
 pub(super) mod commit;
-mod singly;
 
 use std::collections::BTreeMap;
 
@@ -100,10 +99,8 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         take_over: args.take_over,
         ..commit::of(&resources, args.set.as_deref(), globals)
     };
-    match commit::plan(&client, &commit, false).await? {
-        Some(plan) => commit::run(&client, (commit, plan), &resources, &args, globals).await,
-        None => singly::run(&client, resources, &args, globals).await,
-    }
+    let plan = commit::plan(&client, &commit, false).await?;
+    commit::run(&client, (commit, plan), &resources, &args, globals).await
 }
 
 /// Refuses a reason that the cluster would cut.

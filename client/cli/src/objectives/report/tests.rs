@@ -105,8 +105,8 @@ fn a_report_says_which_period_lacks_removed_runs() {
 fn a_report_names_what_it_could_not_count() {
     let run = ran("a", 15 * DAY, RunStatus::Succeeded, 1, 1.0);
     assert!(figure_notes(&report_of(std::slice::from_ref(&run))).is_empty());
-    let notes = figure_notes(&report_of(&[Run { counts: None, ..labelled(run, MANUAL_MINUTES, "1h") }]));
-    assert!(notes[0].contains("of 1 run are not counted") && notes[1].contains("no number from 0 in runs of train"), "{notes:?}");
+    let notes = figure_notes(&report_of(&[labelled(run, MANUAL_MINUTES, "1h")]));
+    assert!(notes[0].contains("no number from 0 in runs of train"), "{notes:?}");
 }
 
 /// The export of a run that was repaired so many times.

@@ -20,8 +20,6 @@ use crate::output::{
 
 /// Longest value that is shown, in characters.
 const VALUE_MAX: usize = 200;
-/// The number of entries of items that a node sends at most.
-const ITEM_STEPS_MAX: usize = 1_000;
 
 /// Reads what is needed beside the run, and describes it. `with_usage` adds what its descendants have used.
 pub(crate) async fn read(client: &Client, run: &Run, with_usage: bool) -> String {
@@ -123,9 +121,6 @@ fn described(run: &Run, plan: &[PlannedStep], used_with_children: String) -> Str
     let _ = write!(text, "\n{steps}");
     if run.item_steps_left_out > 0 {
         let _ = writeln!(text, "and {} more entries of items; `quorus runs items` lists all items of a loop", run.item_steps_left_out);
-    } else if run.steps.iter().filter(|state| state.step.contains('[')).count() >= ITEM_STEPS_MAX {
-        // Nodes of version 0.2 don't say how many they leave out.
-        let _ = writeln!(text, "there may be more entries of items; `quorus runs items` lists all items of a loop");
     }
     text.push_str(&commands(run));
     text

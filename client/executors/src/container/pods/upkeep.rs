@@ -140,7 +140,7 @@ impl Pods {
                 let is_orphan = match asked.await {
                     Some(Ok(run)) => run.token != status::token(&pod),
                     Some(Err(error)) => match error.api().map(|error| error.code) {
-                        Some(Code::Unimplemented | Code::InvalidArgument) => self.accepts_updates(name).await,
+                        Some(Code::InvalidArgument) => self.accepts_updates(name).await,
                         // The pod is of another team, whose workers judge it.
                         Some(Code::PermissionDenied) => false,
                         _ => return warn!(%error, name, "a pod without a claim stays, because the cluster can't be asked about it"),

@@ -47,11 +47,7 @@ impl Sums {
         Self { report: Report::new(by, period), usage, labels, read_since: None, has_counts, notes }
     }
 
-    pub(super) fn add(&mut self, mut run: v1::Run) {
-        if !self.has_counts {
-            // Otherwise the report would say that a node is too old to count.
-            run.counts = Some(v1::RunCounts::default());
-        }
+    pub(super) fn add(&mut self, run: v1::Run) {
         self.report.add(&run);
         let started = millis(run.started_at.unwrap_or_default());
         if run.dry_run || !self.report.current.contains(started) {

@@ -2,7 +2,6 @@
 
 use prost_reflect::DynamicMessage;
 use quorus_language::applying::{Applied, Call, Definition, Kind, Stored};
-use quorus_node_request::wire::errors::{reason::FORMAT_NOT_ACTIVE, reason_of};
 use quorus_proto::REASON_METADATA;
 use quorus_proto::v1::{self, definition_service_client::DefinitionServiceClient};
 use tonic::{Code, Request, Status, client::Grpc, metadata::MetadataValue};
@@ -19,30 +18,21 @@ pub(super) async fn stored(api: &Calls, definition: &Definition) -> Result<Optio
 
 /// Gets a definition, or the error of the API if there is none. `version` is that of a workflow, or 0 for the latest.
 pub(super) async fn get(api: &Calls, kind: &'static Kind, namespace: &str, name: &str, version: u64) -> Result<Option<Stored>, Status> {
-    Ok(kind.stored(&send(api, kind.get(namespace, name, version), "").await?).into_iter().next())
+    Ok(kind.stored(&send(api, kind.get(namespace, name, version)).await?).into_iter().next())
 }
 
-/// Applies a definition. With `dry_run`, the cluster only checks it, if the API has a dry run for its kind.
-pub(super) async fn apply(api: &Calls, definition: &Definition, dry_run: bool, reason: &str) -> Result<Applied, Status> {
-    let Some(call) = definition.apply(dry_run) else { return Ok(Applied::default()) };
-    Ok(definition.kind.applied(&send(api, call.by(offer::principal().as_ref()), reason).await?))
-}
-
-async fn send(api: &Calls, call: Call, reason: &str) -> Result<DynamicMessage, Status> {
-    let request = with_reason(call.request, reason);
+async fn send(api: &Calls, call: Call) -> Result<DynamicMessage, Status> {
+    let request = Request::new(call.request);
     let path = call.path.parse().map_err(|_| Status::internal("a method has no valid path"))?;
     let mut grpc = Grpc::new(api.clone());
     let Ok(()) = grpc.ready().await;
     Ok(Box::pin(grpc.unary(request, path, call.codec)).await?.into_inner())
 }
 
-/// What the cluster would do with each of these definitions, if they are applied together. `None` if it can't do that yet.
-pub(super) async fn plan(api: &Calls, definitions: Vec<v1::AnyDefinition>) -> Result<Option<Vec<v1::DefinitionChange>>, Status> {
+/// What the cluster would do with each of these definitions, if they are applied together.
+pub(super) async fn plan(api: &Calls, definitions: Vec<v1::AnyDefinition>) -> Result<Vec<v1::DefinitionChange>, Status> {
     let request = v1::PlanDefinitionsRequest { commit: Some(commit(definitions)), principal: offer::principal(), deletions_only: false };
-    match DefinitionServiceClient::new(api.clone()).plan_definitions(request).await {
-        Err(status) if reason_of(&status).as_deref() == Some(FORMAT_NOT_ACTIVE) => Ok(None),
-        plan => Ok(Some(plan?.into_inner().changes)),
-    }
+    Ok(DefinitionServiceClient::new(api.clone()).plan_definitions(request).await?.into_inner().changes)
 }
 
 /// Applies all of these definitions, or none.

@@ -2,7 +2,6 @@
 
 use quorus_language::applying::{Applied, Definition, SET_LABEL, Stored};
 use quorus_node_request::wire::errors;
-use quorus_node_request::wire::errors::{reason::POLICY_DENIED, reason_of};
 use quorus_proto::v1;
 use tonic::Status;
 
@@ -43,8 +42,6 @@ pub(super) struct Review {
     pub(super) changes: Vec<Change>,
     /// Why the visitor can't apply the text in the console.
     pub(super) why_not: Option<String>,
-    /// True if the cluster applies all definitions or none. Before format 5, it takes them one by one.
-    is_commit: bool,
 }
 
 impl Review {
@@ -74,34 +71,13 @@ impl Review {
     /// Gets the refusals and warnings of the cluster.
     async fn judge(&mut self, visitor: &Visitor) {
         match kinds::plan(&visitor.api, self.definitions()).await {
-            Ok(Some(planned)) => {
-                self.is_commit = true;
+            Ok(planned) => {
                 for (change, planned) in self.changes.iter_mut().zip(planned) {
                     change.warnings = kinds::applied(change.definition.kind, &planned).warnings;
                     change.refusal = planned.refusal.map(|refusal| errors::status(refusal.code.into(), &refusal.reason, refusal.message));
                 }
             }
-            Ok(None) => {
-                for change in &mut self.changes {
-                    match kinds::apply(&visitor.api, &change.definition, true, "").await {
-                        Ok(applied) => change.warnings = applied.warnings,
-                        Err(status) => change.refusal = Some(status),
-                    }
-                }
-                self.doubt_denials();
-            }
             Err(status) => self.changes.iter_mut().take(1).for_each(|change| change.refusal = Some(status.clone())),
-        }
-    }
-
-    /// The old policies have judged. They must not stop the change of a policy that would allow the workflows.
-    fn doubt_denials(&mut self) {
-        if !self.changes.iter().any(|change| change.definition.kind.name == "Policy" && change.before.is_some() && change.differs()) {
-            return;
-        }
-        for change in &mut self.changes {
-            let denial = change.refusal.take_if(|status| reason_of(status).as_deref() == Some(POLICY_DENIED));
-            change.warnings.extend(denial.map(|denial| format!("unless the changes of policies allow it, {}", denial.message())));
         }
     }
 
@@ -121,9 +97,6 @@ impl Review {
 
     /// Applies the definitions. If the cluster refuses them together, returns the review again with the reason.
     pub(super) async fn apply(self, visitor: &Visitor, reason: &str) -> Result<Outcome, (Self, Status)> {
-        if !self.is_commit {
-            return Ok(self.apply_singly(visitor, reason).await);
-        }
         let done = match kinds::apply_all(&visitor.api, self.definitions(), reason).await {
             Ok(done) => done,
             Err(status) => return Err((self, status)),
@@ -132,39 +105,15 @@ impl Review {
             let applied = kinds::applied(change.definition.kind, &done);
             (change.definition, applied)
         };
-        Ok(Outcome { applied: self.changes.into_iter().zip(done).map(applied).collect(), ..Outcome::default() })
-    }
-
-    /// Applies the definitions until one is refused.
-    async fn apply_singly(self, visitor: &Visitor, reason: &str) -> Outcome {
-        let mut outcome = Outcome::default();
-        for Change { definition, .. } in self.changes {
-            if outcome.failed.is_some() {
-                outcome.left += 1;
-                continue;
-            }
-            match kinds::apply(&visitor.api, &definition, false, reason).await {
-                Ok(applied) => outcome.applied.push((definition, applied)),
-                Err(status) => outcome.failed = Some((definition, status)),
-            }
-        }
-        outcome
+        Ok(self.changes.into_iter().zip(done).map(applied).collect())
     }
 }
 
 /// What applying a text has changed.
-#[derive(Debug, Default)]
-pub(super) struct Outcome {
-    pub(super) applied: Vec<(Definition, Applied)>,
-    pub(super) failed: Option<(Definition, Status)>,
-    /// The number of definitions after the one that failed.
-    pub(super) left: usize,
-}
+pub(super) type Outcome = Vec<(Definition, Applied)>;
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use super::{super::check::check, *};
 
     fn definition(kind: &str, metadata: &str, spec: &str) -> Definition {
@@ -178,21 +127,5 @@ mod tests {
         assert!(!change("steps: [{set: 1, id: a}], timeout: 1h").differs());
         let other = change("steps: [{id: a, set: 2}]");
         assert!(other.differs() && other.after.contains("shop"), "{}", other.after);
-    }
-
-    #[test]
-    fn a_denial_stops_the_text_unless_it_changes_a_policy() {
-        let policy = |mode| definition("Policy", "name: p", &format!("at: apply, require: 'false', mode: {mode}"));
-        let is_refused = |mode| {
-            let refusal = Some(errors::status(Code::FailedPrecondition, POLICY_DENIED, "denied".to_owned()));
-            let denied = Change { refusal, ..Change::new(definition("Workflow", "name: a", "steps: [{id: a, set: 1}]"), None) };
-            let mut review = Review {
-                changes: vec![Change::new(policy(mode), Some(Stored { definition: policy("enforce"), version: 0 })), denied],
-                ..Review::default()
-            };
-            review.doubt_denials();
-            (review.is_refused(), review.changes[1].warnings.len())
-        };
-        assert_eq!((is_refused("enforce"), is_refused("warn")), ((true, 0), (false, 1)));
     }
 }

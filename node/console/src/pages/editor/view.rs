@@ -201,9 +201,9 @@ fn change(params: &Params, change: &Change) -> Html {
 
 fn applied(params: &Params, outcome: &Outcome) -> Html {
     html! {
-        div class="listed" data-applied[outcome.failed.is_none()] {
-            h2 { @if outcome.failed.is_none() { (badge(Tone::Good, "Applied")) } @else { (badge(Tone::Bad, "Not all was applied")) } }
-            @for (definition, applied) in &outcome.applied {
+        div class="listed" data-applied {
+            h2 { (badge(Tone::Good, "Applied")) }
+            @for (definition, applied) in outcome {
                 section class="change" {
                     h3 {
                         (title(params, definition))
@@ -213,16 +213,6 @@ fn applied(params: &Params, outcome: &Outcome) -> Html {
                         (links(definition))
                     }
                     (warnings(&applied.warnings))
-                }
-            }
-            @if let Some((definition, status)) = &outcome.failed {
-                section class="change" {
-                    h3 { (title(params, definition)) span class="chip bad" { "failed" } }
-                    p class="bad" role="alert" { (with_code(&sentence(status.message()))) }
-                    p class="quiet" {
-                        @if outcome.left > 0 { "Left out after it: " (plural(outcome.left, "definition")) ". " }
-                        "You can apply the text again: what was applied does not change."
-                    }
                 }
             }
         }

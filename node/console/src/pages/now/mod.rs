@@ -323,8 +323,7 @@ fn refused(answers: &Answers) -> Vec<&Status> {
         answers.attention.as_ref().err(),
         answers.held.as_ref().err(),
         answers.over_budget.as_ref().err(),
-        // Nodes of an earlier release don't know the filter, and have no such runs.
-        answers.blocked.as_ref().err().filter(|status| status.code() != Code::InvalidArgument),
+        answers.blocked.as_ref().err(),
         answers.needs.as_ref().err(),
         answers.queues.as_ref().err(),
         answers.cluster.as_ref().err(),

@@ -150,8 +150,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         None => html! { a class="button" href=(params.to_run(run_id, "").link("run")) { "Open the newest run with this id" } },
     };
     let (effects, rollbacks) = (Effects::new(plan, &run), Rollbacks::new(&run, context.plan(), &[]));
-    let reasons = story::reasons(&explained);
-    let story = Story { params: &params, run: &run, reasons: &reasons, effects, rollbacks };
+    let story = Story { params: &params, run: &run, reasons: &explained.run_reason_parts, effects, rollbacks };
     let has_problem = run.failure.is_some() || matches!(run.status(), RunStatus::NeedsAttention | RunStatus::Terminated);
     let runbook = known.and_then(|known| known.workflow.metadata.as_ref()).filter(|_| has_problem).map_or("", |about| &about.runbook);
     let body = html! {

@@ -36,16 +36,6 @@ pub(super) fn active(run: &v1::Run) -> impl Iterator<Item = &StepState> {
         .filter(move |step| is_open(step) && step.kind != KindName::Group && step.role != RoleName::Guard && !step.step.contains('['))
 }
 
-/// The reasons in an explanation. A leader of an older version sends only their sentences.
-pub(super) fn reasons(explained: &v1::ExplainRunResponse) -> Vec<v1::RunReason> {
-    let whole = |sentence: &String| text::Reason::other(sentence).parts;
-    if explained.run_reason_parts.is_empty() {
-        explained.run_reasons.iter().map(whole).collect()
-    } else {
-        explained.run_reason_parts.clone()
-    }
-}
-
 /// Tells about a run that has its steps.
 pub(super) struct Story<'s> {
     pub(super) params: &'s Params,

@@ -3,7 +3,7 @@
 //! The API has the same shape for each kind `K`, and a test keeps it so:
 //! - `ApplyK` has the definition in a field of the type `K`. `DeleteK` has a `name`.
 //! - A method `List...` returns messages with a field of the type `K`. It selects by `name`, unless there is a `GetK`.
-//! - Where they apply, fields are called `namespace`, `principal`, `dry_run`, `version`, `changed` and `warnings`.
+//! - Where they apply, fields are called `namespace`, `principal`, `version`, `changed` and `warnings`.
 
 use std::borrow::Cow;
 
@@ -181,12 +181,11 @@ impl Kind {
 }
 
 impl Definition {
-    /// Asks to apply the definition. With `dry_run`, the cluster only checks it. `None` if the API has no dry run for this kind.
-    pub fn apply(&self, dry_run: bool) -> Option<Call> {
+    /// Asks to apply the definition.
+    pub fn apply(&self) -> Call {
         let method = present(self.kind.method("Apply"));
         let field = present(self.kind.field_in(&method.input()));
-        let call = Call::of(&method).with(field.name(), Wire::Message(self.message())).with("dry_run", Wire::Bool(dry_run));
-        (!dry_run || call.request.has_field_by_name("dry_run")).then_some(call)
+        Call::of(&method).with(field.name(), Wire::Message(self.message()))
     }
 }
 
@@ -206,7 +205,7 @@ mod tests {
         for message in schema::resources() {
             let kind = Kind::named(schema::kind_name(message.name())).unwrap();
             assert_eq!(kind.noun, kind.name.to_lowercase());
-            let apply = Definition::new(kind, DynamicMessage::new(message)).apply(false).unwrap();
+            let apply = Definition::new(kind, DynamicMessage::new(message)).apply();
             assert!(apply.codec.response.get_field_by_name("changed").is_some(), "{}", apply.path);
             for Call { path, request, .. } in [kind.get("shop", "a", 0), kind.delete("shop", "a")] {
                 assert_eq!((request.has_field_by_name("name"), request.has_field_by_name("namespace")), (true, !kind.is_shared), "{path}");

@@ -1,4 +1,4 @@
-//! The namespaces in which a commit asks to prune its set. Before format 5 the command line decides that, and then the nodes do.
+//! The namespaces in which a commit asks to prune its set.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,6 @@ use crate::{DEFAULT_NAMESPACE, Problem};
 
 /// In `Commit.prune_namespaces`, all namespaces of the set.
 pub const ALL_NAMESPACES: &str = "*";
-/// The code of [`other_namespace`].
-pub const OTHER_NAMESPACE: &str = "other-namespace";
 
 /// True if a commit asks to prune a namespace. Its set belongs to `home`, its definitions are in `named`, and it lists `further`.
 pub fn is_asked(namespace: &str, home: &str, named: &BTreeSet<&str>, further: &[String]) -> bool {
@@ -25,5 +23,5 @@ pub fn other_namespace(namespace: &str, count: usize) -> Problem {
         plural(count, "definition")
     );
     let hint = format!("to delete there, add `--prune-namespace {namespace}`; if another pipeline applies it, give each its own set");
-    Problem::error("set", OTHER_NAMESPACE, message).with_hint(hint).as_warning()
+    Problem::error("set", "other-namespace", message).with_hint(hint).as_warning()
 }

@@ -97,8 +97,6 @@ pub struct Report {
     /// The runs without the label are in the group `None`.
     pub groups: BTreeMap<Option<String>, Compared>,
     pub total: Compared,
-    /// Runs that have no counts, because a node of an older version listed them.
-    pub without_counts: usize,
     /// The workflows of the runs whose label [`MANUAL_MINUTES`] is no number.
     pub bad_minutes: BTreeSet<String>,
     /// The polls of triggers in this period.
@@ -108,7 +106,7 @@ pub struct Report {
 impl Report {
     pub fn new(by: By, current: Period) -> Self {
         let (groups, total, bad_minutes) = Default::default();
-        Self { by, current, previous: current.previous(), groups, total, without_counts: 0, bad_minutes, polls: 0 }
+        Self { by, current, previous: current.previous(), groups, total, bad_minutes, polls: 0 }
     }
 
     /// Both periods together.
@@ -127,7 +125,6 @@ impl Report {
         if label.is_some() && minutes.is_none() {
             self.bad_minutes.insert(run.workflow.clone());
         }
-        self.without_counts += usize::from(run.counts.is_none());
         let name = match &self.by {
             By::Workflow => Some(run.workflow.clone()),
             By::Label(name) => run.labels.get(name).cloned(),

@@ -32,10 +32,6 @@ pub fn removed_notes(report: &Report, removed: &[v1::RemovedRuns], remedy: &str)
 /// A note for each figure that lacks some runs.
 pub fn figure_notes(report: &Report) -> Vec<String> {
     let mut notes = Vec::new();
-    if report.without_counts > 0 {
-        let runs = plural(report.without_counts, "run");
-        notes.push(format!("items, preemptions, repairs and denied steps of {runs} are not counted: a node has an older version"));
-    }
     if report.polls > 0 {
         notes.push(format!("polls of triggers count as runs only in the rows of their workflows; this period has {}", report.polls));
     }

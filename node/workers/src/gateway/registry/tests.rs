@@ -224,16 +224,6 @@ fn room_is_not_kept_for_tasks_that_the_worker_can_not_take() {
     assert_eq!(world.told(1).1, 1);
 }
 
-#[test]
-fn a_refusal_by_a_leader_that_has_only_a_sentence_gets_the_documented_reason() {
-    let mut world = World::new(1);
-    let ack = v1::OutcomeAck { lease: "l".into(), reason: "the run has ended".into(), ..Default::default() };
-    world.registry.reported(peer::ReportedOutcome { session: 1, ack: Some(ack) });
-    let response = world.worker.try_recv().unwrap().unwrap();
-    let Some(work_response::Message::OutcomeAck(ack)) = response.message else { panic!("{response:?}") };
-    assert_eq!((ack.reason.as_str(), ack.message.as_str()), ("STALE_LEASE", "the run has ended"));
-}
-
 /// The names of leases can be made up from the history of a run.
 #[test]
 fn lines_of_a_lease_that_only_the_worker_speaks_of_wait_for_its_leader() {
