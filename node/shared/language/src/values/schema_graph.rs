@@ -180,7 +180,7 @@ impl<'s> Builder<'s> {
             return BTreeSet::new();
         }
         let (file, fragment) = split(reference);
-        let fragment = percent_decoded(fragment);
+        let fragment = percent_encoding::percent_decode_str(fragment).decode_utf8_lossy().into_owned();
         let mut targets = self.anchors.get(fragment.as_str()).cloned().unwrap_or_default();
         self.lookups += targets.len() + self.resources.len();
         let is_known = !file.is_empty() && self.resources.iter().any(|(name, _)| *name == file);
@@ -227,9 +227,4 @@ impl<'s> Builder<'s> {
 fn split(uri: &str) -> (&str, &str) {
     let (path, fragment) = uri.split_once('#').unwrap_or((uri, ""));
     (path.rsplit('/').next().unwrap_or(path), fragment)
-}
-
-fn percent_decoded(text: &str) -> String {
-    let as_field = format!("={}", text.replace('+', "%2B").replace('&', "%26"));
-    url::form_urlencoded::parse(as_field.as_bytes()).map(|(_, value)| value).collect()
 }
