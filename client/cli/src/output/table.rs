@@ -1,14 +1,9 @@
 //! Tables for people: aligned columns without lines, as kubectl prints them. Such tables are easy
 //! to process with `cut` and `grep`.
 
-use std::fmt::Write;
-
-use anstream::adapter::strip_str;
+use quorus_text::aligned;
 
 use super::escape::{continued, first_line};
-
-/// Number of spaces between columns.
-const GAP: usize = 2;
 
 /// A table with a header. Empty if there are no rows. Cells may have colours.
 pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
@@ -29,32 +24,14 @@ pub(crate) fn table_with<const N: usize>(header: [&str; N], optional: &[&str], r
             "-".clone_into(cell);
         }
     }
-    let header = header.map(str::to_owned);
-    let all = || std::iter::once(&header).chain(&rows);
-    let widths: [usize; N] = std::array::from_fn(|column| all().map(|row| shown(&row[column])).max().unwrap_or_default());
-    let mut text = String::new();
-    for row in all() {
-        let mut line = String::new();
-        for column in &columns {
-            let cell = &row[*column];
-            let _ = write!(line, "{cell}{}", " ".repeat(widths[*column] + GAP - shown(cell)));
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
+    let all = std::iter::once(header.map(str::to_owned)).chain(rows);
+    aligned(all.map(|row| columns.iter().map(|column| row[*column].clone()).collect::<Vec<_>>()))
 }
 
 /// Puts one more column in front of a table.
 pub(crate) fn with_first_column<'a>(table: &str, header: &str, cells: impl IntoIterator<Item = &'a String>) -> String {
-    let cells: Vec<_> = std::iter::once(header).map(first_line).chain(cells.into_iter().map(|cell| first_line(cell))).collect();
-    let width = cells.iter().map(|cell| shown(cell)).max().unwrap_or_default() + GAP;
-    cells.iter().zip(table.lines()).map(|(cell, line)| format!("{cell:width$}{line}\n")).collect()
-}
-
-/// Width of a cell on the terminal, without the codes for colours.
-fn shown(cell: &str) -> usize {
-    strip_str(cell).to_string().chars().count()
+    let cells = std::iter::once(header).chain(cells.into_iter().map(String::as_str));
+    aligned(cells.zip(table.lines()).map(|(cell, line)| [first_line(cell), line.to_owned()]))
 }
 
 /// A list of names and values, one pair in each line. Empty values are left out.
@@ -67,6 +44,8 @@ pub(crate) fn facts<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> St
 
 #[cfg(test)]
 mod tests {
+    use anstream::adapter::strip_str;
+
     use super::*;
 
     #[test]

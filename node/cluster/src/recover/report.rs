@@ -96,11 +96,5 @@ fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
 
 /// Adds a table with aligned columns.
 fn table<const N: usize>(text: &mut String, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) {
-    let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
-    for row in &rows {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
-    }
+    text.push_str(&quorus_text::aligned(std::iter::once(header.map(str::to_owned)).chain(rows)));
 }

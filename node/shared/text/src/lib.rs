@@ -9,6 +9,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod colours;
+mod columns;
 mod command;
 mod counts;
 mod dry_run;
@@ -38,6 +39,7 @@ use quorus_proto::{
 };
 
 pub use colours::{after_colour, without_colours};
+pub use columns::aligned;
 pub use command::{command_line, namespace_option, shell_word, with_secret_names, with_secrets_masked};
 pub use counts::EventCounter;
 pub use dry_run::{Would, would};
