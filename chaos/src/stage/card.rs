@@ -102,9 +102,8 @@ impl Card {
 
     /// Writes `stage.json` atomically, so that readers never see a part of it.
     pub fn write(&self, folder: &Path) -> anyhow::Result<()> {
-        let (path, next) = (folder.join(STAGE_CARD), folder.join("stage.json.next"));
-        fs::write(&next, serde_json::to_vec_pretty(self)?)
-            .and_then(|()| fs::rename(&next, &path))
-            .with_context(|| format!("writing {}", path.display()))
+        let path = folder.join(STAGE_CARD);
+        let text = serde_json::to_vec_pretty(self)?;
+        quorus_secrets::replace_file(&path, &text, 0o666).with_context(|| format!("writing {}", path.display()))
     }
 }

@@ -52,11 +52,9 @@ pub(super) fn of(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) -> 
 
 /// Writes the file.
 pub(super) fn write(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) -> anyhow::Result<()> {
-    let card = of(layout, alive, restart)?;
-    let (path, next) = (layout.root.join(NAME), layout.root.join("dev.json.next"));
-    fs::write(&next, serde_json::to_vec_pretty(&card)?)
-        .and_then(|()| fs::rename(&next, &path))
-        .with_context(|| format!("writing {}", path.display()))
+    let text = serde_json::to_vec_pretty(&of(layout, alive, restart)?)?;
+    let path = layout.root.join(NAME);
+    quorus_secrets::replace_file(&path, &text, 0o666).with_context(|| format!("writing {}", path.display()))
 }
 
 /// Deletes the file that describes the local cluster.

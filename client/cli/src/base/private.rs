@@ -1,9 +1,9 @@
 //! Files that other users of the machine must not read.
 
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::Path,
 };
 
@@ -15,10 +15,7 @@ pub(crate) const FILE_MODE: u32 = 0o600;
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     create_folder_of(path)?;
     let mode = fs::metadata(path).map_or(FILE_MODE, |found| found.permissions().mode() & 0o777);
-    let new = path.with_extension(format!("new.{}", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    fs::rename(&new, path)
+    quorus_secrets::replace_file(path, text.as_bytes(), mode)
 }
 
 /// Creates the folder of a file if it does not exist. Only the owner can read it.

@@ -7,13 +7,12 @@
 
 use std::{
     fs::{self, DirBuilder, File, TryLockError},
-    io::{self, Write},
+    io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, Serialize};
-use tempfile::NamedTempFile;
 
 const FILE: &str = "worker.json";
 
@@ -67,10 +66,7 @@ impl WorkerState {
             None => (new_incarnation, 0),
         };
         let saved = Saved { machine: machine(), name: name.to_owned(), incarnation, restarts };
-        // Only its owner can read the file. It needs no sync, because it is not used after a loss of power.
-        let mut file = NamedTempFile::new_in(&self.folder)?;
-        file.write_all(&serde_json::to_vec(&saved)?)?;
-        file.persist(self.folder.join(FILE))?;
+        quorus_secrets::replace_file(&self.folder.join(FILE), &serde_json::to_vec(&saved)?, 0o600)?;
         Ok((saved.incarnation, u64::from(restarts) << 32))
     }
 }

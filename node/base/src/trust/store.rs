@@ -13,9 +13,8 @@
 //! | `token` | a join token that is not used yet |
 
 use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs, io,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -55,17 +54,9 @@ impl Store {
     /// Writes a file as a whole: a reader, or the node after a crash, finds the old or the new text.
     pub(super) fn write(&self, name: &str, text: &str) -> Result<(), Error> {
         let path = self.path(name);
-        let next = self.path(&format!("{name}.next"));
         let write = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            // A file that a crash has left. It is created again, so that its permissions are right from the
-            // beginning.
-            remove(&next)?;
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&next, &path)?;
-            fs::File::open(&self.0)?.sync_all()
+            quorus_secrets::replace_file(&path, text.as_bytes(), 0o600)
         };
         write().map_err(|source| Error::File { path: path.clone(), source })
     }
@@ -73,7 +64,10 @@ impl Store {
     /// Deletes a file, if it exists.
     pub(super) fn remove(&self, name: &str) -> Result<(), Error> {
         let path = self.path(name);
-        remove(&path).map_err(|source| Error::File { path, source })
+        match fs::remove_file(&path) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(Error::File { path, source }),
+            _ => Ok(()),
+        }
     }
 
     /// The numbers of the issuers that have a certificate here.
@@ -85,13 +79,6 @@ impl Store {
         };
         let number = |name: &str| name.strip_prefix("issuer-")?.strip_suffix(".pem")?.parse().ok();
         Ok(entries.flatten().filter_map(|entry| number(entry.file_name().to_str()?)).collect())
-    }
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! - [`Secrets`] finds the values in the environment of the process, in files, or in Vault.
 //! - [`read_file`] reads these files, and those that triggers name.
-//! - [`read_text`] reads the files with tokens, keys and settings that a program is started with.
+//! - [`read_text`] reads the files with tokens, keys and settings that a program is started with. [`replace_file`] writes one.
 //! - [`decode_text`] has the one rule by which these and all other files become text.
 //! - [`Resolved`] has the values of one attempt. It inserts them at the markers in the task's
 //!   input, and masks them in all reports of the attempt.
@@ -28,6 +28,7 @@ mod file;
 mod mask;
 mod place;
 mod provider;
+mod replace;
 mod resolved;
 mod text_file;
 mod vault;
@@ -37,6 +38,7 @@ pub use file::{FILE_BYTES_MAX, FileError, read_file};
 pub use mask::{Cut, MASK, Mask};
 pub use place::{SecretLocation, is_secret_variable};
 pub use provider::{Secrets, Unavailable, variable};
+pub use replace::replace_file;
 pub use resolved::Resolved;
 pub use text_file::{NotText, decode_text, read_text};
 
