@@ -227,11 +227,7 @@ fn at_low_priority<T: Send>(mut work: impl FnMut() -> T + Send) -> T {
 /// Has an effect only on Linux. Elsewhere, the call would change the whole process.
 fn lower_priority() {
     #[cfg(target_os = "linux")]
-    #[expect(unsafe_code, reason = "the standard library has no priorities")]
-    // SAFETY: the call takes only a number.
-    unsafe {
-        libc::nice(15);
-    }
+    let _refused = rustix::process::nice(15);
 }
 
 fn needs_turn() -> bool {

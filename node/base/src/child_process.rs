@@ -7,12 +7,12 @@ use tokio::process::Command;
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "only between fork and exec can a process ask for this")]
 pub fn die_with_parent(command: &mut Command) {
-    let parent = std::process::id();
+    use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+    let parent = getpid();
     let ask = move || {
-        // SAFETY: prctl and getppid are async-signal-safe and touch no memory of this process.
-        let (asked, now) = unsafe { (libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL), libc::getppid()) };
-        // The parent may have died before the call of prctl.
-        if asked == 0 && u32::try_from(now) == Ok(parent) { Ok(()) } else { Err(std::io::Error::other("the parent is gone")) }
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        // The parent may have died before that call.
+        if getppid() == Some(parent) { Ok(()) } else { Err(std::io::Error::other("the parent is gone")) }
     };
     // SAFETY: the closure allocates nothing unless it fails, and takes no locks.
     unsafe { command.pre_exec(ask) };

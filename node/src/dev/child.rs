@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::Context as _;
 use quorus_node_base::child_process::die_with_parent;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
     process::{Child, Command},
@@ -128,11 +129,10 @@ async fn watch(mut child: Child, id: u16, stop: Stop, exits: mpsc::UnboundedSend
     let _ = exits.send(Exited { id, status });
 }
 
-#[expect(unsafe_code, reason = "the standard library can only kill, not ask")]
 pub(super) fn terminate(child: &Child) {
-    if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-        // SAFETY: the child was not waited for yet, so the process id is still its own.
-        unsafe { libc::kill(pid, libc::SIGTERM) };
+    // The child was not waited for yet, so the process id is still its own.
+    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        let _has_ended = kill_process(pid, Signal::TERM);
     }
 }
 

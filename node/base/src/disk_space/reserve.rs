@@ -67,18 +67,9 @@ impl Reserve {
 /// Allocates blocks for a file. Writing zeros would not do, because some file systems store them
 /// without blocks.
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "the standard library can only set the length of a file, which allocates nothing")]
 fn allocate(file: &File, bytes: u64) -> io::Result<()> {
-    use std::os::fd::AsRawFd as _;
-    let length = libc::off_t::try_from(bytes).map_err(io::Error::other)?;
-    // SAFETY: the descriptor is open as long as `file`, and the function touches no memory.
-    let result = unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) };
-    if result == 0 {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
-    let unsupported = matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS));
-    Err(if unsupported { io::ErrorKind::Unsupported.into() } else { error })
+    // EOPNOTSUPP and ENOSYS have the kind `Unsupported`.
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes)?)
 }
 
 #[cfg(not(target_os = "linux"))]

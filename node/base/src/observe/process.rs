@@ -6,32 +6,19 @@ use std::{fs, time::SystemTime};
 
 use super::names;
 
-/// Clock ticks per second, and the size of a memory page in bytes.
-struct Units {
-    ticks_per_second: f64,
-    page_bytes: f64,
-}
-
 /// Reads and records the metrics of the process.
 pub(crate) fn measure() {
-    let Some(units) = units() else { return };
+    let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
     if let Some(figures) = fs::read_to_string("/proc/self/stat").ok().and_then(|stat| Figures::parse(&stat)) {
-        metrics::counter!(names::PROCESS_CPU).absolute((figures.cpu_ticks / units.ticks_per_second) as u64);
-        metrics::gauge!(names::PROCESS_RESIDENT).set(figures.resident_pages * units.page_bytes);
+        metrics::counter!(names::PROCESS_CPU).absolute((figures.cpu_ticks / ticks_per_second) as u64);
+        metrics::gauge!(names::PROCESS_RESIDENT).set(figures.resident_pages * rustix::param::page_size() as f64);
         if let Some(boot) = boot_time_seconds() {
-            metrics::gauge!(names::PROCESS_START_TIME).set(boot + figures.start_ticks / units.ticks_per_second);
+            metrics::gauge!(names::PROCESS_START_TIME).set(boot + figures.start_ticks / ticks_per_second);
         }
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         metrics::gauge!(names::PROCESS_OPEN_FDS).set(open.count() as f64);
     }
-}
-
-#[expect(unsafe_code, reason = "sysconf has no safe wrapper here")]
-fn units() -> Option<Units> {
-    // SAFETY: sysconf only reads constants of the system.
-    let (ticks, page) = unsafe { (libc::sysconf(libc::_SC_CLK_TCK), libc::sysconf(libc::_SC_PAGESIZE)) };
-    (ticks > 0 && page > 0).then_some(Units { ticks_per_second: ticks as f64, page_bytes: page as f64 })
 }
 
 fn boot_time_seconds() -> Option<f64> {

@@ -10,6 +10,7 @@ use std::{
 pub use quorus_chaos_base::process::Signal;
 use quorus_chaos_base::{cluster::free_ports, process::Process};
 use quorus_sdk::Client;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
 pub mod runs;
@@ -232,11 +233,9 @@ impl Cluster {
         let pid = self.pid(id);
         self.nodes.signal(id, signal).unwrap();
         if signal == Signal::Pause {
-            let mut info = std::mem::MaybeUninit::uninit();
-            // SAFETY: `info` has room for what `waitid` writes. With WNOWAIT, `Child` can still wait for the process.
-            #[expect(unsafe_code, reason = "there is no safe way to wait for a stop")]
-            let result = unsafe { libc::waitid(libc::P_PID, pid, info.as_mut_ptr(), libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT) };
-            assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
+            // With NOWAIT, `Child` can still wait for the process.
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(Pid::from_raw(pid.cast_signed()).unwrap()), options).unwrap();
         }
     }
 

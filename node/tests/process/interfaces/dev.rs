@@ -7,6 +7,8 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::harness::reserved_port;
 
 fn dev(port: u16, http_port: u16) -> Command {
@@ -38,10 +40,8 @@ fn get(port: u16, path: &str) -> String {
     answer
 }
 
-#[expect(unsafe_code, reason = "the standard library sends no signals")]
-fn send(child: &Child, signal: i32) {
-    // SAFETY: the child was not waited for yet, so its process id still belongs to it.
-    unsafe { libc::kill(i32::try_from(child.id()).unwrap(), signal) };
+fn send(child: &Child, signal: Signal) {
+    kill_process(Pid::from_child(child), signal).unwrap();
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
     let (port, http_port) = (reserved_port(), reserved_port());
     let mut child = dev(port, http_port).arg("--worker").spawn().unwrap();
     let banner = banner(&mut child);
-    send(&child, libc::SIGHUP);
+    send(&child, Signal::HUP);
     let mut told = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(told.any(|line| line.unwrap().contains("goes on after SIGHUP")));
     let hello = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/hello.yaml");
@@ -72,7 +72,7 @@ fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
     let complaint = String::from_utf8(second.stderr).unwrap();
     assert!(!second.status.success() && complaint.contains(&format!("127.0.0.1:{port} is used by")), "{complaint}");
 
-    send(&child, libc::SIGINT);
+    send(&child, Signal::INT);
     assert!(child.wait().unwrap().success());
     assert!(!folder.exists(), "{} is left", folder.display());
     assert!(TcpListener::bind(("127.0.0.1", port)).is_ok(), "the node is still there");
@@ -85,7 +85,7 @@ fn a_cluster_that_others_can_reach_warns_that_it_has_no_encryption() {
     banner(&mut child);
     let details = get(http_port, "/readyz?verbose");
     assert!(details.contains("[!] encryption"), "{details}");
-    send(&child, libc::SIGINT);
+    send(&child, Signal::INT);
     assert!(child.wait().unwrap().success());
 }
 
@@ -105,6 +105,6 @@ fn a_node_starts_again_after_its_program_was_replaced() {
     assert!(Command::new("kill").args(["-9", &layout["nodes"][0]["pid"].to_string()]).status().unwrap().success());
     let mut told = BufReader::new(child.stderr.take().unwrap()).lines();
     assert!(told.any(|line| line.unwrap().contains("starts again (pid")));
-    send(&child, libc::SIGINT);
+    send(&child, Signal::INT);
     assert!(child.wait().unwrap().success());
 }
