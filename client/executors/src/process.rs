@@ -10,6 +10,7 @@
 
 use std::{io, process::ExitStatus, time::Duration};
 
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
 /// Time between two checks whether a group has ended. Only the parent of a process can wait for it.
@@ -19,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
-    group: libc::pid_t,
+    group: Pid,
 }
 
 impl Process {
@@ -29,7 +30,7 @@ impl Process {
         die_with_parent(command);
         let child = command.spawn()?;
         // A child has an id until it was waited for.
-        let group = child.id().and_then(|id| libc::pid_t::try_from(id).ok()).ok_or_else(|| io::Error::other("the process has no id"))?;
+        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).ok_or_else(|| io::Error::other("the process has no id"))?;
         Ok(Self { child, group })
     }
 
@@ -46,7 +47,7 @@ impl Process {
     pub(super) async fn wait_for_group(&mut self) -> io::Result<ExitStatus> {
         let status = self.wait().await?;
         let group = self.group;
-        while signal(group, 0) && !tokio::task::spawn_blocking(move || has_only_zombies(group)).await? {
+        while test_kill_process_group(group).is_ok() && !tokio::task::spawn_blocking(move || has_only_zombies(group)).await? {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(status)
@@ -54,12 +55,12 @@ impl Process {
 
     /// Sends SIGTERM to the whole group.
     pub(super) fn terminate(&self) {
-        signal(self.group, libc::SIGTERM);
+        let _has_ended = kill_process_group(self.group, Signal::TERM);
     }
 
     /// Sends SIGKILL to the whole group.
     pub(super) fn kill(&self) {
-        signal(self.group, libc::SIGKILL);
+        let _has_ended = kill_process_group(self.group, Signal::KILL);
     }
 }
 
@@ -71,13 +72,13 @@ impl Drop for Process {
 
 /// True if all processes of the group have ended, but were not reaped. In a container without an init process they never are.
 /// False where there is no `/proc`.
-fn has_only_zombies(group: libc::pid_t) -> bool {
+fn has_only_zombies(group: Pid) -> bool {
     let is_zombie = |entry: std::fs::DirEntry| {
         let stat = std::fs::read(entry.path().join("stat")).ok()?;
         let stat = String::from_utf8_lossy(&stat);
         // After the name come the state, the parent and the group. The 18th field is the number of threads.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        (fields.get(2)?.parse() == Ok(group)).then(|| fields[0] == "Z" && fields.get(17) == Some(&"1"))
+        (fields.get(2)?.parse() == Ok(group.as_raw_pid())).then(|| fields[0] == "Z" && fields.get(17) == Some(&"1"))
     };
     // A process may start another one and end while the list is read. So it is read twice.
     (0..2).all(|_| {
@@ -86,29 +87,17 @@ fn has_only_zombies(group: libc::pid_t) -> bool {
     })
 }
 
-/// Returns false if no process of the group got the signal.
-#[expect(unsafe_code, reason = "std can't signal a group; kill(2) takes no pointers and fails harmlessly if the group is gone")]
-fn signal(group: libc::pid_t, signal: libc::c_int) -> bool {
-    // SAFETY: no memory is passed. The group id is that of a child process, so it is above 1.
-    // Therefore the signal reaches neither all processes nor this process's own group.
-    unsafe { libc::kill(-group, signal) == 0 }
-}
-
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "only code between fork and exec can ask the kernel for this")]
 fn die_with_parent(command: &mut Command) {
-    let parent = std::process::id();
+    use rustix::process::{getpid, getppid, set_parent_process_death_signal};
+    let parent = getpid();
     // SAFETY: the closure runs in the child between fork and exec; it makes only async-signal-safe calls and allocates nothing.
     unsafe {
         command.pre_exec(move || {
-            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            // The parent may have died before `prctl` was called. Then no signal would come.
-            if libc::getppid().unsigned_abs() != parent {
-                return Err(io::Error::from_raw_os_error(libc::ESRCH));
-            }
-            Ok(())
+            set_parent_process_death_signal(Some(Signal::KILL))?;
+            // The parent may have died before that call. Then no signal would come.
+            if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
         });
     }
 }

@@ -158,6 +158,7 @@ pub fn content_digest(payload: Option<&Payload>) -> String {
 #[cfg(unix)]
 #[expect(unsafe_code, reason = "the standard library's clock has no number that processes can compare")]
 pub fn monotonic_us() -> u64 {
+    // rustix would bypass the C library, whose clock the simulation replaces.
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a value that lives through the call, which only writes it.
     unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &mut time) };

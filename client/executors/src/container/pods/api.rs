@@ -199,14 +199,8 @@ async fn keep(mut child: Child, socket: PathBuf, context: Option<String>) {
 }
 
 /// The log of each running pod takes a connection here, and two in the program. The usual soft limit is 1,024.
-#[expect(unsafe_code, reason = "the standard library has no call for limits")]
 fn allow_many_connections() {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls get a pointer to a valid `rlimit`, and keep none.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
-            limit.rlim_cur = limit.rlim_max;
-            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-        }
-    }
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
