@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use quorus_node_base::child_process::die_with_parent;
+use rustix::process::{self, Pid};
 use tokio::{
     process::{Child, Command},
     time::timeout,
@@ -129,11 +130,9 @@ impl Process {
     }
 
     /// Kills the process and all that it has started in its process group, with SIGKILL.
-    #[expect(unsafe_code, reason = "the standard library can only kill its own children")]
     pub fn kill_group(&self) {
-        if let Ok(group) = i32::try_from(self.pid) {
-            // SAFETY: `killpg` touches no memory of this process. It fails if the group has ended, which is fine.
-            unsafe { libc::killpg(group, libc::SIGKILL) };
+        if let Some(group) = pid_of(self.pid) {
+            let _has_ended = process::kill_process_group(group, process::Signal::KILL);
         }
     }
 
@@ -168,16 +167,18 @@ pub enum Signal {
 }
 
 /// Sends a signal to any process, also to one that is not a child of this process.
-#[expect(unsafe_code, reason = "the standard library can only kill its own children")]
 pub fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
     let number = match signal {
-        Signal::Kill => libc::SIGKILL,
-        Signal::Stop => libc::SIGTERM,
-        Signal::Pause => libc::SIGSTOP,
-        Signal::Continue => libc::SIGCONT,
+        Signal::Kill => process::Signal::KILL,
+        Signal::Stop => process::Signal::TERM,
+        Signal::Pause => process::Signal::STOP,
+        Signal::Continue => process::Signal::CONT,
     };
-    // `kill` treats 0 and negative numbers as process groups, so these are refused.
-    let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0).ok_or_else(|| std::io::Error::from(std::io::ErrorKind::InvalidInput))?;
-    // SAFETY: `kill` touches no memory of this process.
-    if unsafe { libc::kill(pid, number) } == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+    let pid = pid_of(pid).ok_or(std::io::ErrorKind::InvalidInput)?;
+    Ok(process::kill_process(pid, number)?)
+}
+
+/// `None` for numbers that `kill` would take for a process group.
+pub fn pid_of(id: u32) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(id).ok()?)
 }

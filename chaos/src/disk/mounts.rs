@@ -1,6 +1,6 @@
 //! Mounts and unmounts file systems by system calls.
 
-use std::{ffi::CString, fs, io, os::unix::ffi::OsStrExt as _, path::Path};
+use std::{fs, path::Path};
 
 use anyhow::Context as _;
 
@@ -14,14 +14,9 @@ pub fn mounted_at(at: &Path) -> bool {
 /// nothing is mounted there.
 #[cfg(target_os = "linux")]
 pub fn detach(at: &Path) -> anyhow::Result<()> {
+    use rustix::mount::{UnmountFlags, unmount};
     while mounted_at(at) {
-        let name = c_path(at)?;
-        // SAFETY: the string lives until the call returns.
-        #[expect(unsafe_code, reason = "the standard library does not unmount")]
-        let done = unsafe { libc::umount2(name.as_ptr(), libc::MNT_DETACH) };
-        if done != 0 {
-            return Err(io::Error::last_os_error()).with_context(|| format!("unmounting {}", at.display()));
-        }
+        unmount(at, UnmountFlags::DETACH).with_context(|| format!("unmounting {}", at.display()))?;
     }
     Ok(())
 }
@@ -29,17 +24,11 @@ pub fn detach(at: &Path) -> anyhow::Result<()> {
 /// Mounts a file system in memory or, with `again`, changes the size of the mounted one.
 #[cfg(target_os = "linux")]
 pub(super) fn mount_tmpfs(at: &Path, bytes: u64, again: bool) -> anyhow::Result<()> {
-    let (name, options) = (c_path(at)?, CString::new(format!("size={bytes}"))?);
-    let flags = if again { libc::MS_REMOUNT } else { 0 };
-    // SAFETY: the strings live until the call returns.
-    #[expect(unsafe_code, reason = "the standard library does not mount")]
-    let done = unsafe { libc::mount(c"quorus-full".as_ptr(), name.as_ptr(), c"tmpfs".as_ptr(), flags, options.as_ptr().cast()) };
-    if done != 0 {
-        return Err(io::Error::last_os_error()).with_context(|| format!("mounting {bytes} bytes of memory at {}", at.display()));
-    }
-    Ok(())
-}
-
-fn c_path(path: &Path) -> anyhow::Result<CString> {
-    Ok(CString::new(path.as_os_str().as_bytes())?)
+    use rustix::mount::{MountFlags, mount, mount_remount};
+    let options = std::ffi::CString::new(format!("size={bytes}"))?;
+    let mounted = match again {
+        true => mount_remount(at, MountFlags::empty(), options),
+        false => mount("quorus-full", at, "tmpfs", MountFlags::empty(), options.as_c_str()),
+    };
+    mounted.with_context(|| format!("mounting {bytes} bytes of memory at {}", at.display()))
 }

@@ -8,8 +8,9 @@
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
 use anyhow::Context as _;
-use quorus_chaos_base::process::installed;
+use quorus_chaos_base::process::{installed, pid_of};
 use quorus_text::shell_word;
+use rustix::process::{Signal, kill_process_group};
 use serde_json::{Value, json};
 use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -56,9 +57,9 @@ pub async fn run(
     let status = match ended {
         Ok(status) => status?,
         Err(why) => {
-            signal(group, libc::SIGTERM);
+            signal(group, Signal::TERM);
             if timeout(PATIENCE, child.wait()).await.is_err() {
-                signal(group, libc::SIGKILL);
+                signal(group, Signal::KILL);
                 child.wait().await?;
             }
             return Err(why);
@@ -104,12 +105,10 @@ fn command(path: &str, arguments: &Value) -> anyhow::Result<Command> {
     })
 }
 
-#[expect(unsafe_code, reason = "the standard library can't send signals to a group")]
-fn signal(group: Option<u32>, number: i32) {
-    if let Some(group) = group.and_then(|group| i32::try_from(group).ok()) {
-        // SAFETY: only a number is passed. The child leads this process group and was not waited
-        // for yet, so the group's id can't belong to other processes.
-        unsafe { libc::kill(-group, number) };
+fn signal(group: Option<u32>, signal: Signal) {
+    // The child leads this group and was not waited for yet, so the group's id can't belong to other processes.
+    if let Some(group) = group.and_then(pid_of) {
+        let _has_ended = kill_process_group(group, signal);
     }
 }
 

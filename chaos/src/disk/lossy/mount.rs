@@ -24,7 +24,11 @@ use std::{
 use anyhow::{Context as _, bail};
 use fuser::{BackgroundSession, Config, MountOption};
 use parking_lot::Mutex;
-use quorus_chaos_base::random::Rng;
+use quorus_chaos_base::{process::pid_of, random::Rng};
+use rustix::{
+    io::Errno,
+    process::{Signal, geteuid, kill_process},
+};
 
 use super::{
     control::{Answer, Order},
@@ -42,10 +46,7 @@ pub fn unavailable() -> Option<String> {
     if let Err(error) = fs::File::options().read(true).write(true).open("/dev/fuse") {
         return Some(format!("/dev/fuse can't be opened ({error}); load the module fuse and run as root"));
     }
-    // SAFETY: the call has no arguments and touches no memory.
-    #[expect(unsafe_code, reason = "the standard library does not tell who runs this process")]
-    let user = unsafe { libc::geteuid() };
-    (user != 0).then(|| "mounting needs root".to_owned())
+    (!geteuid().is_root()).then(|| "mounting needs root".to_owned())
 }
 
 /// A mounted disk. Dropping it unmounts the disk.
@@ -119,20 +120,15 @@ impl Drop for Mounted {
     }
 }
 
-#[expect(unsafe_code, reason = "the standard library can only kill children of this process")]
 fn kill_and_wait(pid: u32) -> anyhow::Result<()> {
-    let number = i32::try_from(pid).ok().filter(|pid| *pid > 1).with_context(|| format!("{pid} is not a process"))?;
-    // SAFETY: the call sends a signal and touches no memory. The number is above 1, so it means a
-    // single process.
-    if unsafe { libc::kill(number, libc::SIGKILL) } != 0 {
-        let error = std::io::Error::last_os_error();
+    let process = pid_of(pid).filter(|process| !process.is_init()).with_context(|| format!("{pid} is not a process"))?;
+    match kill_process(process, Signal::KILL) {
         // The process may have ended by itself because of the disk's fault.
-        if error.raw_os_error() != Some(libc::ESRCH) {
-            return Err(error).with_context(|| format!("killing process {pid}"));
-        }
+        Ok(()) | Err(Errno::SRCH) => {}
+        Err(error) => return Err(error).with_context(|| format!("killing process {pid}")),
     }
     let deadline = Instant::now() + DEATH_PATIENCE;
-    while alive(number) {
+    while alive(pid) {
         if Instant::now() > deadline {
             bail!("process {pid} is still there {} s after it was killed", DEATH_PATIENCE.as_secs());
         }
@@ -143,7 +139,7 @@ fn kill_and_wait(pid: u32) -> anyhow::Result<()> {
 
 /// True if the process exists. A zombie counts as gone if it has no threads left, since it can't
 /// write any more.
-fn alive(pid: i32) -> bool {
+fn alive(pid: u32) -> bool {
     let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
     let leader_dead = stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['Z', 'X']));
     let threads = fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);

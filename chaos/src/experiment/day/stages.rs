@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use quorus_chaos_base::process::{Signal, send};
 use quorus_check::{
     Results, figure_in_words,
     record::{OwnRuns, figure, folder::Folder},
@@ -367,12 +368,10 @@ impl Day {
         true
     }
 
-    #[expect(unsafe_code, reason = "the standard library can only kill, not ask")]
     fn ask_to_end(&self, child: &Child) {
-        if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-            // SAFETY: only a number is passed. The child was not waited for yet, so its id can't
-            // belong to another process.
-            unsafe { libc::kill(pid, libc::SIGTERM) };
+        // The child was not waited for yet, so its id can't belong to another process.
+        if let Some(pid) = child.id() {
+            let _has_ended = send(pid, Signal::Stop);
         }
     }
 
