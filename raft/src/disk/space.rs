@@ -1,6 +1,6 @@
 //! The room of a file system.
 
-use std::{ffi::CString, io, mem::MaybeUninit, os::unix::ffi::OsStrExt as _, path::Path};
+use std::{io, path::Path};
 
 /// The room of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,21 +25,8 @@ fn text(bytes: u64) -> String {
 ///
 /// # Errors
 /// If the folder does not exist, or the file system does not answer.
-#[expect(unsafe_code, reason = "the standard library does not tell how much room a file system has")]
 pub fn space_of(folder: &Path) -> io::Result<Space> {
-    let path = CString::new(folder.as_os_str().as_bytes())?;
-    let mut answer = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends with a zero byte, and the answer is large enough; both live until the function returns.
-    if unsafe { libc::statvfs(path.as_ptr(), answer.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the function succeeded, so it has filled the answer.
-    let answer = unsafe { answer.assume_init() };
-    let bytes = |blocks: u64| blocks.saturating_mul(wide(answer.f_frsize));
-    Ok(Space { free: bytes(wide(answer.f_bavail)), total: bytes(wide(answer.f_blocks)) })
-}
-
-/// Converts the numbers of the system's library, whose types depend on the system.
-fn wide(number: impl Into<u64>) -> u64 {
-    number.into()
+    let answer = rustix::fs::statvfs(folder)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(answer.f_frsize);
+    Ok(Space { free: bytes(answer.f_bavail), total: bytes(answer.f_blocks) })
 }

@@ -28,16 +28,10 @@ pub(super) fn keep_apart(family: &mut Options, cache: &Cache) {
 }
 
 /// Raises the limit of open files as far as the process may. RocksDB keeps each file open that it has read.
-#[expect(unsafe_code, reason = "the standard library has no limits of a process")]
 pub(super) fn allow_many_files() {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls only use the structure, which lives longer. If one fails, the limit stays as it is.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
-            limit.rlim_cur = limit.rlim_max;
-            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-        }
-    }
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 /// The size of the blob files of a column family, with their garbage.

@@ -83,11 +83,9 @@ fn rest(log: &Path) -> io::Result<Rest> {
 }
 
 /// Takes the lock that RocksDB holds while the database is open. `None` if another process has it.
-#[expect(unsafe_code, reason = "the standard library has only flock, which does not see the locks of RocksDB")]
 fn lock(folder: &Path) -> io::Result<Option<File>> {
-    use std::os::fd::AsRawFd as _;
     let file = File::options().write(true).create(true).truncate(false).open(folder.join("LOCK"))?;
-    // SAFETY: the call takes only numbers, and `file` keeps the descriptor open.
-    let is_locked = unsafe { libc::lockf(file.as_raw_fd(), libc::F_TLOCK, 0) } == 0;
+    // The standard library has only flock, which does not see the locks of RocksDB.
+    let is_locked = rustix::fs::fcntl_lock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_ok();
     Ok(is_locked.then_some(file))
 }

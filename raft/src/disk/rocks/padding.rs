@@ -97,11 +97,8 @@ fn newest_log(folder: &Path) -> Option<PathBuf> {
 
 /// Other threads may append meanwhile. Unlike `set_len` or a write of zeros, `fallocate` never destroys their records.
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "the standard library has no fallocate")]
 fn allocate(file: &File, offset: u64, length: u64) {
-    use std::os::fd::AsRawFd as _;
-    // SAFETY: the call takes only numbers, and `file` keeps the descriptor open.
-    unsafe { libc::fallocate64(file.as_raw_fd(), 0, offset.cast_signed(), length.cast_signed()) };
+    let _refused = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), offset, length);
 }
 
 #[cfg(not(target_os = "linux"))]

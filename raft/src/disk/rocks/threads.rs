@@ -19,12 +19,11 @@ pub(super) fn background() -> Result<Env, rocksdb::Error> {
 /// A flush takes a core for a third of a second, so it yields to runs. It still gets a tenth of the time of another thread,
 /// because all writes stop if flushes lag. RocksDB offers only the lowest priority; but a thread inherits that of its creator.
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "the standard library has no priorities")]
 fn start_flush_thread(mut threads: Env) {
     #[expect(clippy::disallowed_methods, reason = "the thread is joined at once")]
     let creator = std::thread::Builder::new().spawn(move || {
-        // SAFETY: the call takes only a number. On Linux it changes the calling thread alone.
-        unsafe { libc::nice(10) };
+        // On Linux this changes the calling thread alone.
+        let _refused = rustix::process::nice(10);
         threads.set_high_priority_background_threads(1);
     });
     // Without it, RocksDB starts the thread with the usual priority.
