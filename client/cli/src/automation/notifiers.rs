@@ -75,7 +75,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let answer = client::connect(globals)?.list_notifiers(v1::ListNotifiersRequest { name }).await?;
             let status = answer.notifiers.into_iter().next().unwrap_or_default();
             let notifier = render::value(&status.notifier.clone().unwrap_or_default());
-            let text = term::yaml(&notifier)?;
+            let text = quorus_language::value_to_yaml(&notifier);
             term::print_as(globals, || render::value(&status), || text)
         }
         Command::Test { name } => test(name, globals).await,

@@ -14,10 +14,7 @@ use quorus_secrets::secret_problems;
 use tonic::Code;
 
 use super::source::Source;
-use crate::{
-    base::{Failure, Globals},
-    output::term,
-};
+use crate::base::{Failure, Globals};
 pub(crate) use quorus_language::applying::Applied;
 
 /// A definition that was read and has no mistakes.
@@ -162,7 +159,7 @@ impl Resource {
 
     /// Canonical YAML: equal definitions have equal texts.
     pub(crate) fn yaml(&self) -> String {
-        yaml(&self.definition())
+        self.definition().yaml()
     }
 
     /// Names of the workflows that this workflow starts as children.
@@ -207,7 +204,7 @@ impl Name {
             Err(error) if error.api().is_some_and(|api| api.code == Code::NotFound) => return Ok(None),
             answer => answer?,
         };
-        let latest = |Stored { definition, version }| Latest { version, yaml: yaml(&definition), set: definition.set().map(str::to_owned) };
+        let latest = |Stored { definition, version }| Latest { version, yaml: definition.yaml(), set: definition.set().map(str::to_owned) };
         Ok(self.kind.stored(&answer).into_iter().next().map(latest))
     }
 
@@ -238,8 +235,4 @@ pub(crate) async fn apply(client: &Client, definition: &Definition) -> Result<Ap
 async fn send(client: &Client, call: Call) -> Result<DynamicMessage, Error> {
     let Call { path, request, codec } = call.by(client.options().principal.as_ref());
     client.unary(&path, request, codec).await
-}
-
-fn yaml(definition: &Definition) -> String {
-    if definition.kind.is_workflow() { definition.yaml() } else { term::yaml(&definition.value()).unwrap_or_else(|_| definition.yaml()) }
 }

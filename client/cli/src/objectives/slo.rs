@@ -146,7 +146,7 @@ async fn write_rules(globals: &Globals, names: &[String], files: &[String], form
     match format {
         RuleFormat::Prometheus => term::print(&rules::prometheus(&slos)),
         RuleFormat::Openslo => {
-            let documents = rules::openslo(&slos).iter().map(term::yaml).collect::<Result<Vec<_>, _>>()?;
+            let documents: Vec<_> = rules::openslo(&slos).iter().map(quorus_language::value_to_yaml).collect();
             term::print(&documents.join("---\n"))
         }
     }

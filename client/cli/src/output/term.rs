@@ -3,6 +3,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use quorus_language::value_to_yaml;
 use serde_json::Value;
 
 use super::escape;
@@ -63,25 +64,13 @@ pub(crate) fn print_as(globals: &Globals, value: impl FnOnce() -> Value, table: 
     match globals.output {
         Format::Table => print(&table()),
         Format::Json => print(&json(&value())),
-        Format::Yaml => print(&yaml(&value())?),
+        Format::Yaml => print(&value_to_yaml(&value())),
     }
 }
 
 /// A value as indented JSON, with a line break at the end.
 pub(crate) fn json(value: &Value) -> String {
     format!("{value:#}\n")
-}
-
-pub(crate) fn yaml(value: &Value) -> Result<String, Failure> {
-    let mut text = serde_saphyr::to_string(value).map_err(|error| Failure::error(format!("can't write YAML: {error}")))?;
-    if escape::controls(&text) != text {
-        // The library leaves direction marks without quotes, and there an escape would change the value.
-        return Ok(quorus_language::value_to_yaml(value));
-    }
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    Ok(text)
 }
 
 /// Prints each text as a warning.
@@ -99,7 +88,7 @@ mod tests {
     fn yaml_keeps_its_value() {
         for text in ["a\u{202e}b", "one\u{2066}\ntwo\n", "\u{9b}\u{1b}[2J\r", "\u{1b}[32m"] {
             let value = serde_json::json!({"labels": {text: text}, "list": [text]});
-            let shown = escape::controls(&yaml(&value).unwrap()).into_owned();
+            let shown = escape::controls(&value_to_yaml(&value)).into_owned();
             assert_eq!(serde_saphyr::from_str::<Value>(&shown).unwrap(), value, "{shown}");
         }
     }

@@ -240,7 +240,7 @@ async fn output(globals: &Globals, target: &RunArg, step: Option<&str>) -> Resul
     };
     let payload = client.payload(payload).await?;
     match serde_json::from_slice::<Value>(&payload.data) {
-        Ok(value) if globals.output == Format::Yaml => term::print(&term::yaml(&value)?),
+        Ok(value) if globals.output == Format::Yaml => term::print(&quorus_language::value_to_yaml(&value)),
         Ok(value) => term::print(&term::json(&value)),
         Err(_) => term::print_bytes(&payload.data),
     }

@@ -201,7 +201,7 @@ fn print_events(globals: &Globals, item: &WatchRunResponse) -> Result<(), Failur
         match globals.output {
             Format::Table => text.push_str(&format!("{}\n", view::line(event))),
             Format::Json => text.push_str(&format!("{}\n", render::value(event))),
-            Format::Yaml => text.push_str(&format!("---\n{}", term::yaml(&render::value(event))?)),
+            Format::Yaml => text.push_str(&format!("---\n{}", quorus_language::value_to_yaml(&render::value(event)))),
         }
     }
     if text.is_empty() { Ok(()) } else { term::print(&text) }

@@ -101,7 +101,7 @@ fn print(globals: &Globals, message: &DynamicMessage) -> Result<(), Failure> {
     let value = message.serialize_with_options(serde_json::value::Serializer, &options);
     let value = value.map_err(|error| Failure::error(format!("can't print the answer: {error}")))?;
     match globals.output {
-        crate::base::Format::Yaml => term::print(&format!("---\n{}", term::yaml(&value)?)),
+        crate::base::Format::Yaml => term::print(&format!("---\n{}", quorus_language::value_to_yaml(&value))),
         _ => term::print(&term::json(&value)),
     }
 }

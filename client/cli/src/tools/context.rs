@@ -102,7 +102,7 @@ impl Contexts {
         let Some(path) = path() else {
             return Err(Failure::error("there is no place for the file").hint("set HOME, XDG_CONFIG_HOME or QUORUS_CONTEXTS"));
         };
-        let text = serde_saphyr::to_string(self).map_err(|error| Failure::error(format!("can't write YAML: {error}")))?;
+        let text = quorus_language::value_to_yaml(&serde_json::json!(self));
         private::replace(&path, &text).map_err(|error| Failure::error(format!("can't write `{}`: {error}", path.display())))
     }
 
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn what_is_written_reads_back() {
         let contexts = two();
-        let text = serde_saphyr::to_string(&contexts).unwrap();
+        let text = quorus_language::value_to_yaml(&serde_json::json!(contexts));
         assert_eq!(serde_saphyr::from_str::<Contexts>(&text).unwrap(), contexts);
     }
 
