@@ -278,7 +278,7 @@ fn an_unclear_start_shows_the_command_that_finds_out() {
     assert_eq!(code, 6, "{stderr}");
     let asked = asked.lock().unwrap();
     let command = stderr.lines().last().unwrap().trim();
-    let said = format!(r#"start release --timeout 200ms --input '{{"who": "it'\''s me"}}' --request-id {}"#, asked[0]);
+    let said = format!(r#"start release --timeout 200ms --input "{{\"who\": \"it's me\"}}" --request-id {}"#, asked[0]);
     assert!(command.ends_with(&said), "{stderr}");
     assert!(asked.iter().all(|id| *id == asked[0]), "{asked:?}");
 }

@@ -35,7 +35,7 @@ mod tests {
     #[test]
     fn a_shell_reads_the_same_arguments() {
         let words = ["quorus", "start", "release", "--input", r#"{"who": "it's me"}"#, "-l", "a=b", ""];
-        assert_eq!(said(&words), r#"quorus start release --input '{"who": "it'\''s me"}' -l a=b '' --request-id 4f2a"#);
+        assert_eq!(said(&words), r#"quorus start release --input "{\"who\": \"it's me\"}" -l 'a=b' '' --request-id 4f2a"#);
     }
 
     #[test]

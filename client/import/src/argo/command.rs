@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use quorus_text::shell_word;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
     document::At,
     scope::Scope,
     template::Converter,
-    text::{Piece, Text, shell_word},
+    text::{Piece, Text},
 };
 
 /// The characters with which a value would be more than words for a shell.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_text::shell_word;
 use serde_json::Value;
 
 /// A text of Argo after its `{{...}}` were converted.
@@ -57,6 +58,7 @@ impl Text {
         let mut word = Self::literal(if self.bytes() == 0 { "''" } else { "" });
         for piece in &self.0 {
             word.append(match piece {
+                Piece::Literal(text) if text.is_empty() => continue,
                 Piece::Literal(text) => Self::literal(shell_word(text)),
                 Piece::Computed(_) => Self(vec![Piece::Literal("\"".to_owned()), piece.clone(), Piece::Literal("\"".to_owned())]),
                 Piece::OfPod(text) => Self::literal(format!("\"{text}\"")),
@@ -129,15 +131,6 @@ pub(super) fn bare(expression: &str) -> &str {
 /// A text as a literal of CEL.
 pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'").replace('\n', "\\n").replace('\r', "\\r"))
-}
-
-/// A text as one word of the shell.
-pub(super) fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 /// A value in which no text is an expression.

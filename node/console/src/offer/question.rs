@@ -169,7 +169,7 @@ mod tests {
             words(&command_line("quorus x", &questions)).trim_end_matches("Copy").to_owned()
         };
         assert_eq!(line("", ""), "quorus x TEXT");
-        assert_eq!(line("it's $HOME", "ok"), r"quorus x --reason ok 'it'\''s $HOME'");
+        assert_eq!(line("it's $HOME", "ok"), r#"quorus x --reason ok "it's "'$HOME'"#);
         assert_eq!(line("-1", "-2"), "quorus x --reason=-2 -- -1");
     }
 }

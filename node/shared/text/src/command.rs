@@ -6,8 +6,8 @@ use serde_json::Value;
 
 /// A text as one word of a shell command, in quotes if a shell would interpret it.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(text);
+    quoted.expect("only NUL can be refused").into_owned()
 }
 
 /// The option that a suggested command needs for a namespace, such as ` -n shop`. Empty for the default namespace, which an
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn a_shell_reads_the_same_words() {
         let words = ["release-7", "a=b", "hosts[12]", "order #7", "$(id)", "it's", ""].map(shell_word);
-        assert_eq!(words, ["release-7", "a=b", "'hosts[12]'", "'order #7'", "'$(id)'", r"'it'\''s'", "''"]);
+        assert_eq!(words, ["release-7", "'a=b'", "'hosts[12]'", "'order #7'", "'$(id)'", "\"it's\"", "''"]);
     }
 
     #[test]

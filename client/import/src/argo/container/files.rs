@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use quorus_text::shell_word;
 use serde_json::{Map, Value, json};
 
 use crate::argo::{
@@ -14,7 +15,7 @@ use crate::argo::{
     obstacles::unless_copied,
     scope::{File, Outputs, Scope},
     template::{Converter, member_of},
-    text::{Text, embedded, shell_word, snake},
+    text::{Text, embedded, snake},
 };
 
 /// The beginning of the name of an output file that may be missing. A pattern selects these files, because it may match nothing.
@@ -125,7 +126,7 @@ impl<'p> Places<'p> {
             Some(path) => path.trim_end_matches('/').rsplit_once('/').map(|(folder, _)| shell_word(folder)),
             None => Some(format!("\"$(dirname {target})\"")),
         };
-        let folder = folder.filter(|folder| !["", "/tmp"].contains(&folder.as_str()));
+        let folder = folder.filter(|folder| !["''", "/tmp"].contains(&folder.as_str()));
         let mut lines = Vec::from_iter(folder.map(|folder| format!("mkdir -p {folder}")));
         lines.push(match file {
             File::Raw(text) => {

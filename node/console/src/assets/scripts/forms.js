@@ -21,7 +21,7 @@ const valueOf = (field) =>
 const linesOf = (text) => text.split("\n").flatMap((line) => line.trim() || []);
 
 /** A text as one word of a shell command. @param {string} text */
-const shellWord = (text) => (/^[\p{L}\p{N}_./:=,@%+-]+$/u.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+const shellWord = (text) => (/^[\w./:@+-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** The part of a command for a value. question.rs has the same rules. @param {string} option @param {string} value */
 function argument(option, value) {
