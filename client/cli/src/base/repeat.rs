@@ -16,12 +16,12 @@ pub(crate) fn unclear(error: Error, flag: &str, id: &str) -> Failure {
 
 /// The command line of this process with the id added, in a form that can be pasted into a shell.
 fn command(arguments: impl Iterator<Item = String>, flag: &str, id: &str) -> String {
-    let mut words: Vec<String> = arguments.map(|argument| shell_word(&argument)).collect();
+    let mut words: Vec<String> = arguments.collect();
     let is_given = words.iter().any(|word| word == flag || word.starts_with(&format!("{flag}=")));
     if !is_given {
-        words.extend([flag.to_owned(), shell_word(id)]);
+        words.extend([flag.to_owned(), id.to_owned()]);
     }
-    words.join(" ")
+    words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn an_id_that_was_given_stays() {
-        assert_eq!(said(&["quorus", "start", "x", "--request-id=mine"]), "quorus start x --request-id=mine");
+        assert_eq!(said(&["quorus", "start", "x", "--request-id=mine"]), "quorus start x '--request-id=mine'");
         assert_eq!(said(&["quorus", "start", "x", "--request-id", "mine"]), "quorus start x --request-id mine");
     }
 }

@@ -506,7 +506,7 @@ mod tests {
         assert!(ask(&preview(1_000_000, true), None).contains("Cancel more than 1000000 runs"));
         assert!(!ask(&preview(0, false), None).contains("<form"));
         let text = ask(&preview(2, false), Some("no role"));
-        assert!(text.contains("quorus runs cancel --filter workflow=release --yes"), "{text}");
+        assert!(text.contains("quorus runs cancel --filter 'workflow=release' --yes"), "{text}");
         assert!(Verb::of(&Params::parse("change=guess")).is_err());
     }
 
