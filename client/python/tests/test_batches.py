@@ -33,7 +33,7 @@ def test_a_message_does_not_wait_for_others():
     assert next(iter(outbox)) == outcome(0)
 
 
-def test_an_older_node_gets_no_batches():
+def test_nothing_is_batched_before_the_registration_is_accepted():
     requests = [outcome(number) for number in range(3)]
     assert sent(requests, may_batch=False) == requests
 

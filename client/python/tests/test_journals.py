@@ -19,7 +19,6 @@ from test_secrets import KEYS
 import quorus
 from quorus import _tracing
 from quorus._client import transport
-from quorus._worker.attempt import Attempt
 from quorus.testing import Send, play
 
 
@@ -187,25 +186,6 @@ def test_steps_in_a_checkpoint_go_on_in_the_journal(worker, start):
     run = start(work)
     assert run.result(timeout=PATIENCE) == [1, 20, 3, 20]
     assert [entry.name for entry in run.journal("work")] == ["b", "d", "wait"]
-
-
-def test_a_cluster_without_journals_keeps_steps_in_the_checkpoint(worker, start, monkeypatch):
-    prepare = Attempt.prepare
-    monkeypatch.setattr(Attempt, "prepare", lambda self: self.task.ClearField("has_journal") or prepare(self))
-
-    @worker.task
-    def work(ctx):
-        for name in "ab"[: ctx.attempt]:
-            ctx.step(name, int, ctx.attempt)
-        if ctx.attempt == 1:
-            raise quorus.Released
-        ctx.wait(1)
-
-    worker.start()
-    run = start(work)
-    assert "format 5" in failure_of(run).message
-    stored = [event.value for event in run.watch() if event.type == "step_checkpointed"][-1]
-    assert stored == {"quorus.steps": [{"name": "a", "result": 1}, {"name": "b", "result": 2}]}
 
 
 def test_a_journal_may_be_larger_than_a_message_of_a_client(worker, client, name):

@@ -317,23 +317,3 @@ def test_a_function_tidies_up_or_its_refused_step_is_logged(task, notes, tidy_up
     played = play(locked, cancel_at=10)
     assert (played.status, notes) == ("cancelled", ["unlock"] * tidy_up)
     assert len([line for line in played.logs if "`unlock`" in line]) == (not tidy_up and during != "wait")
-
-
-@pytest.mark.parametrize(
-    "call",
-    [
-        lambda ctx: asyncio.gather(ctx.wait(1), ctx.receive("go")),
-        lambda ctx: ctx.start_child("a"),
-        lambda ctx: ctx.patched("a"),
-        lambda ctx: ctx.continue_with(1),
-        lambda ctx: ctx.reply("a"),
-        lambda ctx: ctx.at_most_once().step("a", int),
-    ],
-)
-def test_an_older_cluster_refuses_the_newer_calls(call, monkeypatch):
-    async def function(ctx):
-        await call(ctx)
-
-    monkeypatch.setattr(playing, "FORMAT", 0)
-    failure = play(function).failure
-    assert (failure.type, "format 6" in failure.message) == ("InvalidStep", True)

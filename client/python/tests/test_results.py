@@ -3,7 +3,6 @@
 import asyncio
 import base64
 import contextlib
-import json
 import math
 import zoneinfo
 from dataclasses import dataclass
@@ -79,11 +78,11 @@ def test_secrets_are_masked_inside_of_all_results():
     assert results.restore(masked, Any) == [{("***",): {"a ***"}}, b"a***b", b"***", "***", NOON]
 
 
-def test_a_checkpoint_has_results_that_older_workers_read_too():
-    steps = [entries.Entry("step", "a", call, value=stored(value)) for call, value in enumerate([(NOON,), 7], 1)]
-    checkpoint = entries.checkpoint_of(["a", "a"], steps)
-    assert entries.steps_in(checkpoint) == steps
-    assert [step["result"] for step in json.loads(checkpoint.data)["quorus.steps"]] == [["2027-01-02T12:00:00Z"], 7]
+def test_a_result_in_a_checkpoint_keeps_its_types():
+    noon = "2027-01-02T12:00:00"
+    tagged = {"name": "a", "result": [f"{noon}Z"], "tagged": {"quorus.tuple": [{"quorus.datetime": f"{noon}+00:00"}]}}
+    steps = entries.steps_in(encode({"quorus.steps": [tagged, {"name": "a", "result": 7}]}))
+    assert [results.restore(step.value, Any) for step in steps] == [(NOON,), 7]
 
 
 def test_the_undo_of_a_child_gets_its_output_as_it_is():

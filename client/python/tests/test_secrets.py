@@ -104,12 +104,6 @@ def test_a_missing_secret_names_its_variable(worker, start):
     assert "QUORUS_SECRET_ABSENT" in failure.message
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
-def test_a_file_gives_the_same_secret_however_it_was_saved(tmp_path, encoding):
-    (tmp_path / "db").write_bytes("s3crét\r\n".encode(encoding))
-    assert resolve(tmp_path) == "s3crét"
-
-
 def test_a_definition_can_name_only_secrets(tmp_path):
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "large").write_text("x" * 65537)

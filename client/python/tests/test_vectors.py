@@ -5,20 +5,22 @@ import json
 
 import pytest
 from support import ROOT
+from test_secrets import resolve
 
 import quorus
 from quorus._client import retry, transport
 from quorus._client.status import NoAnswer
 from quorus._encryption import cipher_of
+from quorus._files import read_text
 from quorus._proto import v1
 from quorus._secrets.mask import Mask
 from quorus._secrets.provider import insert
 from quorus._worker import leases as rules
 from quorus._worker.leases import MILLISECOND as MS
 
-LEASES, MASKING, ENCRYPTION, RETRIES = (
+LEASES, MASKING, ENCRYPTION, RETRIES, TEXT = (
     json.loads((ROOT / f"client/conformance/vectors/{name}.json").read_text(encoding="utf-8"))
-    for name in ("leases", "masking", "encryption", "retries")
+    for name in ("leases", "masking", "encryption", "retries", "text")
 )
 
 
@@ -192,3 +194,27 @@ def test_repeats_need_tokens_that_come_with_time_and_with_successes(monkeypatch)
     assert tokens() == 10
     budget.succeeded(had_token=True)
     assert tokens() == 2
+
+
+@cases(TEXT["read"])
+def test_text_files_are_read(case, tmp_path):
+    (tmp_path / "db").write_bytes(bytes.fromhex(case["hex"]))
+    assert (read_text(tmp_path / "db"), resolve(tmp_path)) == (case["text"], case["secret"])
+
+
+@cases(TEXT["refused"])
+def test_text_files_in_other_encodings_are_refused(case, tmp_path, monkeypatch):
+    (file := tmp_path / "db").write_bytes(bytes.fromhex(case["hex"]))
+    client = quorus.Client("127.0.0.1:1")
+    monkeypatch.setenv("QUORUS_KEY_FILE", str(file))
+    for read in (
+        lambda: resolve(tmp_path),
+        lambda: client.apply(file),
+        lambda: quorus.Encryption.from_file(file),
+        lambda: quorus.Client("127.0.0.1:1"),
+        lambda: quorus.Client("https://127.0.0.1:1", key="a", ca_file=file),
+    ):
+        with pytest.raises(Exception, match=r"(not valid UTF-|NUL characters).*; save it as UTF-8") as raised:
+            read()
+        assert str(file) in str(raised.value)
+    client.close()

@@ -1,6 +1,7 @@
-"""Reads the text files that people hand to a program, however their editor has saved them."""
+"""Reads the text files that people hand to a program. A file is UTF-8, or has a byte-order mark."""
 
 import codecs
+import errno
 import os
 from pathlib import Path
 
@@ -9,30 +10,26 @@ type StrPath = str | os.PathLike[str]
 FILE_BYTES_MAX = 64 * 1024
 
 
-def decode_text(data: bytes, errors: str = "strict") -> str:
-    """Decode UTF-8, UTF-16 or UTF-32. Without a byte-order mark, the first character must be ASCII."""
-    if data.startswith(codecs.BOM_UTF32_LE) or data[1:4] == b"\0\0\0":
-        encoding = "utf-32-le"
-    elif data.startswith(b"\0\0"):
-        encoding = "utf-32-be"
-    elif data.startswith(codecs.BOM_UTF16_LE) or data[1:2] == b"\0":
-        encoding = "utf-16-le"
-    elif data.startswith((codecs.BOM_UTF16_BE, b"\0")):
-        encoding = "utf-16-be"
-    else:
-        encoding = "utf-8"
+def _decode(data: bytes) -> str:
+    encoding = "UTF-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "UTF-8"
     try:
-        text = data.decode(encoding, errors)
+        text = data.decode(encoding)
     except UnicodeDecodeError:
         # That error contains the bytes, which may be a secret.
-        raise OSError("it is not text in UTF-8 or UTF-16; save it as UTF-8") from None
+        raise OSError(f"it is not valid {encoding}; save it as UTF-8") from None
+    if "\0" in text:
+        raise OSError("it has NUL characters, as UTF-32 and UTF-16 without a byte-order mark do; save it as UTF-8")
     # Files that were joined have a mark each.
     return text.removeprefix("\ufeff").replace("\n\ufeff", "\n")
 
 
-def read_text(path: StrPath, errors: str = "strict") -> str:
+def read_text(path: StrPath) -> str:
     """Read a file that the person who starts the program has chosen."""
-    return decode_text(Path(path).read_bytes(), errors)
+    data = Path(path).read_bytes()
+    try:
+        return _decode(data)
+    except OSError as error:
+        raise OSError(errno.EILSEQ, str(error), os.fspath(path)) from None
 
 
 def read_secret(path: Path) -> str:
@@ -43,7 +40,7 @@ def read_secret(path: Path) -> str:
         data = file.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
         raise OSError(f"it has more than {FILE_BYTES_MAX} bytes")
-    return decode_text(data)
+    return _decode(data)
 
 
 def why(error: OSError) -> str:

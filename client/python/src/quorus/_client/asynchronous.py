@@ -124,17 +124,9 @@ class AsyncClient:
         """Apply a text. It gets the namespace unless it names one."""
         source = {"text": text, "name": name}
         try:
-            # Nodes of 0.3.0 ignore the namespace. While a cluster is upgraded, one may get only the second call.
-            for dry_run in (False,) if namespace == "default" else (True, False):
-                answer = await self._session.call(
-                    "WorkflowService/ApplyWorkflow", source=source, namespace=namespace, dry_run=dry_run, **flags
-                )
-                if namespace != "default" and not answer.workflow.workflow.metadata.namespace:
-                    raise ConfigError(
-                        f"the node is older than 0.4.0, and ignores the client's namespace {namespace!r}, so the "
-                        f"workflow was {'not applied' if dry_run else 'applied in `default`'}; write `namespace` into "
-                        "its `metadata`, or upgrade the nodes"
-                    )
+            answer = await self._session.call(
+                "WorkflowService/ApplyWorkflow", source=source, namespace=namespace, **flags
+            )
         except ApiError as error:
             if error.reason == "INVALID_WORKFLOW" and "listed" in error.metadata:
                 await self._add_all_mistakes(error, source, namespace)

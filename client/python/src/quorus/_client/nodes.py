@@ -195,8 +195,7 @@ def _tls(connection: Connection) -> grpc.ChannelCredentials:
 
 def _pem(path: StrPath) -> bytes:
     try:
-        # A PEM file may have any bytes between its sections.
-        text = read_text(path, "ignore")
+        text = read_text(path)
     except OSError as error:
         raise ConfigError(f"can't read {path}: {why(error)}") from None
     if "-----BEGIN " not in text:

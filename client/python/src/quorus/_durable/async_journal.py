@@ -105,7 +105,7 @@ class AsyncJournal(Journal):
             self._timer.cancel()
         event = asyncio.Event()
         self._wakers[None] = [event.set]
-        while (self._rules.names or self._rules.entries) and not self._is_drained():
+        while (self._rules.calls or self._rules.entries) and not self._is_drained():
             if self._reporter.is_overdue():
                 for step in list(self._steps):
                     _call_on(step.get_loop(), step.cancel)

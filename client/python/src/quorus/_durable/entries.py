@@ -1,4 +1,4 @@
-"""The entries of a journal, and the checkpoint that holds steps in a cluster without journals."""
+"""The entries of a journal, and the steps that open runs may have in their checkpoint."""
 
 import hashlib
 import json
@@ -6,14 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from quorus._durable.tags import without_tags
 from quorus._errors import TaskError
-from quorus._values import Payload, encode, to_json
+from quorus._values import Payload, encode
 
 type Kind = Literal["step", "wait", "publish", "begin", "cancel", "patch", "retry", "stop"]
-
-FORMAT = 6
-"""The format of the cluster that the other kinds than steps, waits and publications need."""
 
 NULL = Payload(b"null")
 
@@ -93,20 +89,5 @@ def steps_in(checkpoint: Payload | None) -> list[Entry] | None:
 
 
 def _result_in(step: dict[str, object]) -> Payload | None:
+    """A result with tags is in ``tagged``. ``result`` then has its plain form."""
     return encode(step.get("tagged", step["result"])) if "result" in step else None
-
-
-def _members_for(value: Payload) -> bytes:
-    """Workers of 0.3.0 read ``result``, and know no tags. So a result that has tags is also stored as ``tagged``."""
-    plain = without_tags(value)
-    return b',"result":' + plain.data + (b"" if plain == value else b',"tagged":' + value.data)
-
-
-def checkpoint_of(names: Sequence[str], entries: Sequence[Entry]) -> Payload:
-    """Return the checkpoint for the names of all calls, and the entries of those that have ended."""
-    steps = {call: b'{"name":%b}' % to_json(name).encode() for call, name in enumerate(names, 1)}
-    for entry in entries:
-        result = b"" if entry.value is None else _members_for(entry.value)
-        steps[entry.call] = b'{"name":%b%b}' % (to_json(entry.name).encode(), result)
-    last = max(entry.call for entry in entries if entry.value is not None)
-    return Payload(b'{"%b":[%b]}' % (_MEMBER.encode(), b",".join(steps[call] for call in range(1, last + 1))))

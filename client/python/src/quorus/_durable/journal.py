@@ -16,15 +16,15 @@ from contextvars import ContextVar
 from typing import Any, NoReturn
 
 from quorus import _tracing
-from quorus._durable import compat, results, tags, waits
-from quorus._durable.entries import FORMAT, NULL, Entry, Kind, Suspension, Wait, checkpoint_of, fitting, steps_in
+from quorus._durable import results, tags, waits
+from quorus._durable.entries import NULL, Entry, Kind, Suspension, Wait, fitting, steps_in
 from quorus._durable.failures import blocks_at_once, class_digest, failure_of, step_failed
 from quorus._durable.marks import Mark, Marker, Origin
 from quorus._durable.matching import Call
 from quorus._durable.polling import Polling
 from quorus._durable.rules import Rules, entry_of
 from quorus._errors import Cancelled, CheckpointRefused, Mistake, StepFailed, StepInterrupted, Suspended, TaskError
-from quorus._values import Payload, to_json
+from quorus._values import Payload
 from quorus._worker.job import Job, Reporter
 from quorus._worker.lines import TEXT_BYTES_MAX, cut
 
@@ -52,14 +52,7 @@ class Journal:
         self._reporter = reporter
         self._undo = undo
         self._older = steps_in(job.checkpoint)
-        # The order of a journal depends on recorded failures. So the steps of 0.3.0 are kept in the checkpoint, and a
-        # function that has a journal goes on as it began.
-        self._is_compat = compat.is_wanted() and not job.journal and not job.undo
-        self._has_journal = job.task.has_journal and not self._is_compat
-        self._has_begins = self._has_journal and job.task.format >= FORMAT
-        self._rules = Rules(
-            job.journal, self._older or (), keeps_failures=self._has_journal, has_begins=self._has_begins
-        )
+        self._rules = Rules(job.journal, self._older or ())
         self._marker = Marker(job.mask, job.keys)
         self._lock = threading.RLock()
         self._pid = os.getpid()
@@ -101,7 +94,7 @@ class Journal:
     def note_own_checkpoint(self) -> None:
         """Refuse ``ctx.checkpoint`` if it would replace recorded steps."""
         with self._lock:
-            if self._rules.names or self._older or self._job.journal:
+            if self._rules.calls or self._older or self._job.journal:
                 self.fail("InvalidStep", "ctx.checkpoint would replace the results of ctx.step; use one of the two")
             self._has_own_checkpoint = True
 
@@ -121,9 +114,7 @@ class Journal:
         """Make a call. ``given`` are the values that tell it from others with the same name."""
         name = fitting(self._job.mask.text(name))
         with self._calling(f"the {kind} `{name}`"):
-            self._check(kind, name, undo)
-            if is_once or is_started:
-                self.need_format(f"`{name}` is at most once" if is_once else "ctx.start_child is called")
+            self._check(name, undo)
             mark, *others = self._marker.marks(self._origin(), given, with_all_keys=self.lacks_calls)
             call = Call(kind, name, mark, undo, wait, is_started, is_once=is_once, other_marks=others)
             call.reply_to = reply_to
@@ -131,7 +122,7 @@ class Journal:
             options = self._job.options
             is_first = options.tidies_up and not self._rules.entries
             is_needed = is_once or is_first or (options.repairable and bool(undo))
-            call.needs_begin = has_effect and is_needed and self._has_begins
+            call.needs_begin = has_effect and is_needed
             self._rules.make(call)
             self._check_definition(call)
             if is_started:
@@ -151,7 +142,6 @@ class Journal:
         """True if the function takes the new way of a patch."""
         name = fitting(self._job.mask.text(name))
         with self._calling(f"the patch `{name}`"):
-            self.need_format("ctx.patched is called")
             if self._origin() is not Origin.MAIN:
                 remedy = "ask in the function itself, and pass the answer on"
                 self.fail("InvalidStep", f"another task or thread asks for the patch `{name}`; {remedy}")
@@ -162,7 +152,6 @@ class Journal:
     def check_next_round(self) -> None:
         """Raise unless the function may continue with a new input."""
         with self._calling("ctx.continue_with"):
-            self.need_format("ctx.continue_with is called")
             if self.is_tidying:
                 raise self._cancellation()
 
@@ -185,15 +174,13 @@ class Journal:
             if self.mistake:
                 raise self.mistake
 
-    def _check(self, kind: Kind, name: str, undo: str) -> None:
+    def _check(self, name: str, undo: str) -> None:
         if self._older is None or self._has_own_checkpoint:
             self.fail(
                 "InvalidStep",
                 "ctx.step can't read the task's checkpoint: ctx.checkpoint has stored it, or it is encrypted and "
                 "this worker has no keys",
             )
-        if (undo or kind != "step") and not self._has_journal:
-            self.fail("InvalidStep", f"`{name}` waits, publishes or has an undo, which needs {self._needed(5)}")
         if undo and undo not in self._undo:
             self.fail("InvalidStep", f"`{undo}` undoes `{name}`, so declare it: @worker.task(undo=[{undo}])")
 
@@ -213,14 +200,6 @@ class Journal:
         # For other functions, the node refuses the child with the failure that they know.
         if child and (self._job.options.repairable or call.is_started) and child not in task.children:
             self.fail("InvalidStep", f"`{child}` is not among the `children` of the step `{task.step}`. {_MIGRATE}")
-
-    def need_format(self, why: str) -> None:
-        """Fail unless the cluster takes all kinds of entries."""
-        if not self._has_begins:
-            self.fail("InvalidStep", f"{why}, which needs {self._needed(FORMAT)}")
-
-    def _needed(self, format: int) -> str:
-        return f"a worker without {compat.VARIABLE}" if self._is_compat else f"a cluster with format {format}"
 
     def fail(self, kind: str, message: str) -> NoReturn:
         """End the attempt with a mistake, whatever the function catches."""
@@ -256,10 +235,7 @@ class Journal:
     def recorded(self, call: Call, value: object, kind: Any) -> Payload:
         """Convert the result of a step."""
         try:
-            if self._is_compat:
-                plain, is_equal = Payload(to_json(value).encode()), True
-            else:
-                plain, is_equal = results.record(value, kind)
+            plain, is_equal = results.record(value, kind)
         except (TypeError, ValueError, RecursionError) as error:
             self.fail("InvalidOutput", f"the result of the step `{call.name}` can't be recorded: {error}")
         masked = tags.masked(plain, self._job.mask)
@@ -343,8 +319,6 @@ class Journal:
     def _entry(self, call: Call, entry: Entry) -> Entry:
         mark = Mark.unpack(entry.fingerprint)
         if entry.failure and entry.kind == "step":
-            if self._is_compat:
-                raise self._errors.pop(call)
             error = step_failed(call.name, entry.failure, mark.error if mark else b"", self._errors.pop(call, None))
             self._raised.append((error, call))
             raise error
@@ -416,14 +390,10 @@ class Journal:
 
     def _store(self) -> None:
         rules = self._rules
-        if self._has_journal:
-            end, size = rules.stored + 1, _size(rules.entries[rules.stored])
-            while end < len(rules.entries) and (size := size + _size(rules.entries[end])) <= _APPEND_BYTES:
-                end += 1
-            future = self._reporter.append(rules.stored, rules.entries[rules.stored : end])
-        else:
-            end = len(rules.entries)
-            future = self._reporter.store(checkpoint_of(rules.names, [*(self._older or ()), *rules.entries]))
+        end, size = rules.stored + 1, _size(rules.entries[rules.stored])
+        while end < len(rules.entries) and (size := size + _size(rules.entries[end])) <= _APPEND_BYTES:
+            end += 1
+        future = self._reporter.append(rules.stored, rules.entries[rules.stored : end])
         self._storing = future, end
         future.add_done_callback(lambda _: self._wake())
 
@@ -545,7 +515,7 @@ class BlockingJournal(Journal):
     def close(self) -> None:
         """Refuse further calls, and wait until running steps have ended and all entries are stored."""
         self._end()
-        if self._rules.names or self._rules.entries:
+        if self._rules.calls or self._rules.entries:
             event = threading.Event()
             self._wakers[None] = [event.set]
             while not self._is_drained():

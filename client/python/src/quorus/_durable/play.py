@@ -11,7 +11,7 @@ from typing import Any, Literal, overload
 
 from quorus._client.models import Failure, JournalEntry
 from quorus._durable import replies, waits
-from quorus._durable.entries import FORMAT, NULL, Entry, Suspension, Wait
+from quorus._durable.entries import NULL, Entry, Suspension, Wait
 from quorus._durable.failures import failure_of
 from quorus._durable.memory import Memory as _Memory
 from quorus._durable.memory import World
@@ -238,9 +238,9 @@ class _Run:
             raise RuntimeError(f"{name_of(self._task)} has not ended in {_ATTEMPTS_MAX} attempts; set `cancel_at`")
         memory.attempts += 1
         name, key = self._declared.type, f"{self._id}/main" + (f"/{self.round}" if self.round else "")
-        task = v1.Task(namespace="default", workflow=name, run_id=self._id, run_uid=self._id, type=name, format=FORMAT)
+        task = v1.Task(namespace="default", workflow=name, run_id=self._id, run_uid=self._id, type=name)
         task.attempt = task.token = memory.attempts
-        task.has_journal = task.has_compensation = True
+        task.has_compensation = True
         if memory is self.undoing:
             task.step, task.idempotency_key, task.undone_key = "main.undo", f"{self._id}/main.undo", key
             return Job(task, self._first_input, memory.checkpoint, Mask(), list(memory.journal), self._to_undo())

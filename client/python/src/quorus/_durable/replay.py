@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from quorus._client import background
 from quorus._client.blocking import Client, RunHandle
 from quorus._durable import wire
-from quorus._durable.entries import FORMAT, NULL, Entry, Options
+from quorus._durable.entries import NULL, Entry, Options
 from quorus._durable.history import Definition, Past, check_workflows, past_in_file, past_of
 from quorus._durable.marks import Mark
 from quorus._durable.memory import Memory, World, execute
@@ -101,15 +101,13 @@ def _first_misfit(
     handler = Handler(function, undo=[undo_name(one) for one in declared.undo] if declared else ())
     if given is None and handler.takes_input:
         raise ConfigError(f"the input of {past.run_id} is not recorded there; pass it: replay(..., input=VALUE)")
-    if any(entry.call and not entry.fingerprint for entry in past.journal):
-        raise ConfigError(f"the journal of {past.run_id} has no fingerprints; read it from a node of 0.5.0 or later")
     given, checkpoint = given or NULL, past.checkpoint
     if cipher:
         given, checkpoint = cipher.decrypt(given), checkpoint and cipher.decrypt(checkpoint)
     journal = [wire.entry_from(entry, cipher) for entry in past.journal]
     options = declared.options if declared else Options()
     options = options._replace(repairable=options.repairable or any(entry.repairable for entry in past.journal))
-    task = v1.Task(run_id=past.run_id, format=FORMAT, has_journal=True, has_compensation=True, **past.fields)
+    task = v1.Task(run_id=past.run_id, has_compensation=True, **past.fields)
     task.children.extend(map(child_name, declared.children if declared else ()))
     keys = cipher.fingerprint_keys if cipher else ()
     signals = past.definition.signals if past.definition else ()

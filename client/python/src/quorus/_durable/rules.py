@@ -15,7 +15,6 @@ from quorus._durable.entries import Entry, Suspension, Wait
 from quorus._durable.marks import Mark, Origin
 from quorus._durable.matching import Call, Matching, Slot, check_name, order_changed
 from quorus._durable.recorded import Recorded, is_abandoned
-from quorus._errors import Mistake
 
 QUIET = 0.05
 """Seconds without a call after which other threads count as blocked."""
@@ -32,12 +31,11 @@ class Rules:
     Args:
         entries: The journal.
         older: The steps in the checkpoint.
-        keeps_failures: False if the steps are stored in the checkpoint.
-        has_begins: False if the cluster takes no ``begin`` entries, and only one wait at a time.
 
     Attributes:
         entries: The journal, with the entries that are not stored yet.
         stored: How many of them the cluster has.
+        calls: How many calls the function has made.
         changed: The calls that may begin or have got their entry. The caller empties it.
         waiting: The open waits, once nothing else can go on. The caller then polls or suspends.
         has_threads: True if other threads may make calls.
@@ -45,19 +43,15 @@ class Rules:
         is_tidying: True once the function has got the entry ``stop``.
     """
 
-    def __init__(
-        self, entries: Sequence[Entry], older: Sequence[Entry] = (), *, keeps_failures: bool = True, has_begins: bool
-    ) -> None:
+    def __init__(self, entries: Sequence[Entry], older: Sequence[Entry]) -> None:
         self.entries = list(entries)
         self.stored = len(entries)
-        self.names: list[str] = []
+        self.calls = 0
         self.running: set[Call] = set()
         self.changed: list[Call] = []
         self.waiting: list[Call] = []
         self.is_stopping = self.is_tidying = False
         self._older = older
-        self._keeps_failures = keeps_failures
-        self._has_begins = has_begins
         self._recorded = recorded = Recorded(entries)
         slots = recorded.ends
         calls = [slot for slot in (*slots, *recorded.open) if slot.entry.kind != "stop"]
@@ -102,8 +96,8 @@ class Rules:
 
     def make(self, call: Call) -> None:
         """Take a new call, and give it its number."""
-        self.names.append(call.name)
-        call.number, call.after = len(self.names), self._got
+        self.calls += 1
+        call.number, call.after = self.calls, self._got
         self.has_threads |= call.mark.origin is Origin.THREAD
         if call.number <= len(self._older):
             check_name(call, older := self._older[call.number - 1])
@@ -197,7 +191,7 @@ class Rules:
         if entry.failure is None:
             self.entries.append(entry)
             self._queue.append(Slot(entry, None, call, len(self.entries)))
-        elif call.mark.origin is Origin.THREAD and self._keeps_failures:
+        elif call.mark.origin is Origin.THREAD:
             # A pool goes on with its other items. Their calls would record a failure that nobody has caught.
             self._late_failures.append(Slot(entry, None, call))
         else:
@@ -246,9 +240,6 @@ class Rules:
                 mark = (Mark.unpack(slot.entry.fingerprint) or slot.call.mark)._replace(position=self._got)
                 self._unrecorded.append(dataclasses.replace(slot.entry, fingerprint=mark.pack()))
             return self._hand_over(slot)
-        if len(self._waits) > 1 and not self._has_begins:
-            names = " and ".join(f"`{call.name}`" for call in list(self._waits)[:2])
-            raise Mistake("InvalidStep", f"the waits {names} are open at a time, which needs a cluster with format 6")
         may_begin = (self._parked or self._starting or self._to_be_cancelled) and not self.is_stopping
         is_busy = bool(self._queue or self.running or may_begin)
         if is_quiet and not is_busy and self._late_failures:
@@ -267,7 +258,7 @@ class Rules:
         for call in self._waits:
             assert call.wait is not None
             is_needed = not is_alone if call.wait.child else is_idle and are_several and call.wait.seconds is not None
-            if is_needed and self._has_begins and not call.begin:
+            if is_needed and not call.begin:
                 self._write_begin(call, now)
         if is_idle and self.stored == len(self.entries):
             self.waiting = list(self._waits)
@@ -278,7 +269,7 @@ class Rules:
     @property
     def may_poll(self) -> bool:
         """True if the journal is so long that an attempt asks for the end of its waits before it suspends."""
-        return self._has_begins and len(self.entries) >= POLL_FROM
+        return len(self.entries) >= POLL_FROM
 
     def suspension(self, now: float) -> Suspension:
         """Return what the function waits for, with the times that are left."""
@@ -310,12 +301,12 @@ class Rules:
     def is_recorded(self, call: Call) -> bool:
         """True if later attempts get the failure of this call again."""
         number = entry_of(call).call
-        return not call.is_new or (self._keeps_failures and all(one.call != number for one in self._unrecorded))
+        return not call.is_new or all(one.call != number for one in self._unrecorded)
 
     def missing(self) -> Entry | None:
         """Return the first recorded entry whose call was not made again."""
         missing = self._matching.first_missing()
-        older = (entry for entry in self._older[len(self.names) :] if entry.value is not None)
+        older = (entry for entry in self._older[self.calls :] if entry.value is not None)
         return next(older, missing.entry if missing else None)
 
     def _give(self, call: Call, slot: Slot) -> None:
@@ -386,7 +377,7 @@ class Rules:
         self._needed = len(self.entries)
 
     def _record_failures(self) -> None:
-        if self._unrecorded and self._keeps_failures:
+        if self._unrecorded:
             self.entries += self._unrecorded
             self._unrecorded = []
             self._needed = len(self.entries)

@@ -145,14 +145,6 @@ def _tag_of(members: dict[str, Any]) -> str | None:
     return name if len(members) == 1 and (name := next(iter(members))) in _READERS else None
 
 
-def without_tags(payload: Payload) -> Payload:
-    """Return a result as version 0.3.0 wrote it. Values that it refused keep their tags."""
-    with contextlib.suppress(TypeError, ValueError):
-        if may_have_tags(payload):
-            return Payload(to_json(restore(payload)).encode())
-    return payload
-
-
 def masked(payload: Payload, mask: Mask) -> Payload:
     """Mask a result, also inside of its bytes. The tags stay."""
     if mask.is_empty or not may_have_tags(payload):

@@ -126,7 +126,7 @@ class _Server:
         if "NAMESPACE" in settings:
             self._headers["X-Vault-Namespace"] = settings["NAMESPACE"]
         try:
-            authorities = read_text(settings["CA"], "ignore") if "CA" in settings else None
+            authorities = read_text(settings["CA"]) if "CA" in settings else None
             self._tls = ssl.create_default_context(cadata=authorities and re.sub(r"[^\0-\x7f]", "", authorities))
         except OSError as error:
             raise ConfigError(f"QUORUS_VAULT_CA: {settings['CA']} can't be used: {why(error)}") from None

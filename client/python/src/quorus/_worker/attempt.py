@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from typing import Any, Protocol
 
 from quorus._durable import replies, wire
-from quorus._durable.entries import FORMAT, Entry, Options, Suspension
+from quorus._durable.entries import Entry, Options, Suspension
 from quorus._encryption import Cipher
 from quorus._errors import Cancelled, CheckpointRefused, Continued, EncryptionError, Mistake, Released, TaskError
 from quorus._proto import PAYLOAD_BYTES_MAX, Message, v1
@@ -48,8 +48,6 @@ class Owner(Protocol):
 
 def options_for(handler: Handler, task: Message) -> Options:
     """Return the options that are in force. A function stays repairable when older code gets its journal."""
-    if task.format < FORMAT:
-        return Options()
     is_repairable = handler.options.repairable or any(entry.repairable for entry in task.journal)
     return handler.options._replace(repairable=is_repairable)
 

@@ -254,7 +254,6 @@ class BaseContext:
         return self._journal.make("publish", name, (), reply_to=reply_to), lambda: payload
 
     def _reply(self, signal: Signal | str, value: object, error: TaskError | None) -> Publication:
-        self._journal.need_format("ctx.reply is called")
         if error is None:
             reply = replies.with_value(value)
         else:

@@ -53,7 +53,7 @@ class Outbox:
     """The messages that wait to be sent on a stream. Those that wait together leave together; none waits for others.
 
     Attributes:
-        may_batch: True if the node takes batches. Older ones don't.
+        may_batch: False until the node has accepted the registration, which must come alone.
     """
 
     def __init__(self) -> None:
@@ -170,7 +170,7 @@ class Link:
                         stream.registered_at = stream.heard_at
                         stream.look_every = response.registered.alive_interval_ms * MILLISECOND // 2
                         self.look_at = time.monotonic_ns() + stream.look_every if stream.look_every else NEVER
-                        stream.outbox.may_batch = response.registered.batches
+                        stream.outbox.may_batch = True
                         self._cluster.note_answer(stream.call.initial_metadata())
                     listener.received(response)
         except grpc.RpcError as failure:

@@ -13,7 +13,6 @@ from concurrent import futures
 from typing import Any, Self, Unpack, overload
 
 from quorus._client.nodes import Cluster, Connection
-from quorus._durable import compat
 from quorus._durable.entries import Options
 from quorus._durable.undo import undo_handler
 from quorus._encryption import Encryption, cipher_of
@@ -81,8 +80,6 @@ class Worker:
             raise ConfigError("a worker needs a queue")
         if name == "":
             raise ConfigError("the name is empty")
-        # An unknown value stops the program, and not each of its tasks.
-        compat.is_wanted()
         self._handlers: dict[str, Handler] = {}
         self._settings = Settings(
             name=name,
