@@ -12,24 +12,26 @@ export function splitList(list: string): string[] {
     .filter((part) => part !== "");
 }
 
-/** Decodes UTF-8 or UTF-16, and removes the byte-order mark. Throws for other encodings. */
-export function decodeText(bytes: Uint8Array): string {
-  return new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
-}
-
-function encodingOf([first, second]: Uint8Array): string {
-  // Without a mark, the zero byte of the first character tells the order.
-  if ((first === 0xff && second === 0xfe) || second === 0) return "utf-16le";
-  if ((first === 0xfe && second === 0xff) || first === 0) return "utf-16be";
-  return "utf-8";
-}
-
-/** Reads a file with keys or certificates. `what` names it in the error. */
-export function readText(path: string, what: string): string {
+/** Decodes a file, which is UTF-8 or has a byte-order mark. `path` names it in the error. */
+export function decodeText(bytes: Buffer, path: string | URL): string {
+  const mark = bytes.toString("hex", 0, 2);
+  const encoding = mark === "fffe" ? "UTF-16LE" : mark === "feff" ? "UTF-16BE" : "UTF-8";
+  const refusal = (cause: string) => new ConfigurationError(`${path} ${cause}; save it as UTF-8`);
+  let text: string;
   try {
-    const bytes = readFileSync(path);
-    // Comments may have any encoding, and files that were joined have a mark each.
-    return new TextDecoder(encodingOf(bytes)).decode(bytes).replaceAll("\ufeff", "");
+    text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch {
+    throw refusal(`is not valid ${encoding}`);
+  }
+  if (text.includes("\0")) throw refusal("has NUL characters, as UTF-32 and UTF-16 without a byte-order mark do");
+  // Files that were joined have a mark each.
+  return text.replaceAll("\n\ufeff", "\n");
+}
+
+/** Reads a file that the person who starts the program has chosen. `what` names it in the error. */
+export function readText(path: string | URL, what: string): string {
+  try {
+    return decodeText(readFileSync(path), path);
   } catch (error) {
     throw new ConfigurationError(`${what} can't be read: ${messageOf(error)}`, { cause: error });
   }

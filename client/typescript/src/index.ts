@@ -28,7 +28,7 @@ export type {
 export type { ConnectionOptions } from "./connection/settings.js";
 export { ChildFailed, StepFailed, StepInterrupted } from "./durable/errors.js";
 export type { Recorded } from "./durable/results.js";
-export type { Duration } from "./durable/time.js";
+export type { Duration, Moment, Time } from "./durable/time.js";
 export { Encryption, type EncryptionOptions } from "./encryption.js";
 export {
   ApiError,

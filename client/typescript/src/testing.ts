@@ -41,8 +41,7 @@ export interface DevNode {
 
 /**
  * A cluster of `quorusd dev` on free ports, whose data is deleted at the end. It ignores the `QUORUS_...` variables of
- * this process, and so do its clients and workers: a test never reaches another cluster. Only `QUORUS_STEP_COMPAT`
- * still counts.
+ * this process, and so do its clients and workers: a test never reaches another cluster.
  *
  * @example
  * const cluster = await DevCluster.start();

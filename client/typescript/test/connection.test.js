@@ -165,15 +165,6 @@ test("a key is sent without encryption only to a loopback address", async (t) =>
   assert.deepEqual(node.calls, ["listQueues"]);
 });
 
-test("a node that ignores the namespace gets only a dry run", async (t) => {
-  const dryRuns = [];
-  const applyWorkflow = ({ dryRun }) => (dryRuns.push(dryRun), { workflow: { workflow: { metadata: { name: "a" } } } });
-  const nodes = [await mockNode(t, "old", { applyWorkflow })];
-  await assert.rejects(clientOf(t, nodes, { namespace: "shop" }).apply("metadata: {name: a}"), /not applied.*upgrade/);
-  await clientOf(t, nodes).apply("metadata: {name: a}");
-  assert.deepEqual(dryRuns, [true, false]);
-});
-
 test("a hidden value is no result", async (t) => {
   const payload = { data: Buffer.from('"[redacted]"') };
   const run = { status: RunStatus.SUCCEEDED, output: payload, dataHidden: true };

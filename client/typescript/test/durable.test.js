@@ -190,18 +190,20 @@ test("a node writes the same journal as play", async () => {
   assert.deepEqual([played.output, played.journal.map(brief)], [output, journal.map(brief)]);
 });
 
-test("a journal of version 0.3.0 goes on", async () => {
+test("steps in a checkpoint go on in the journal, also with long names", async () => {
   const calls = [];
+  const [a, b, c, d] = ["a".repeat(300), "b", "c", "d".repeat(300)];
   const run = await execute(async (_, ctx) => {
     if (ctx.attempt === 1) {
-      await ctx.checkpoint({ "quorus.steps": [{ name: "a", result: 7 }, { name: "b" }, { name: "c", result: null }] });
+      await ctx.checkpoint({ "quorus.steps": [{ name: a, result: 7 }, { name: b }, { name: c, result: null }] });
       throw new Error("again");
     }
-    const results = await Promise.all(["a", "b", "c"].map((name) => ctx.step(name, () => calls.push(name))));
+    const results = await Promise.all([a, b, c, d].map((name) => ctx.step(name, () => calls.push(name))));
     await ctx.wait(1);
     return results;
   });
-  assert.deepEqual([await run.result(), calls], [[7, 1, null], ["b"]]);
+  assert.deepEqual(await run.result(), [7, 1, null, 2]);
+  assert.deepEqual(calls, [b, d]);
 });
 
 test("a journal has no secret and no encrypted value, and is read without a worker", async () => {

@@ -95,7 +95,7 @@ test("a recorded call that does not come is not awaited for ever", async () => {
   const entries = [];
   const attempt = (main) => {
     const append = async (_, added) => void entries.push(...added);
-    const recorder = { hasJournal: true, patienceMs: 20, now: () => 0, stopError() {}, append };
+    const recorder = { patienceMs: 20, now: () => 0, stopError() {}, append };
     const journal = new Journal(recorder, [...entries], new Checkpointed());
     const step = (name, args) =>
       journal.call(() => ({ kind: "step", name, args, execute: async () => args, read: ({ value }) => value }));
@@ -214,6 +214,34 @@ test("a wait ends between the years 1970 and 9999", async () => {
     for (const call of [(_, ctx) => ctx.wait(late), (_, ctx) => ctx.receive("a", late)]) {
       const { failure } = await playing(call);
       assert.deepEqual([failure.type, failure.message], ["InvalidStep", "a wait can't end after the year 9999"]);
+    }
+  }
+});
+
+test("waits take the durations and moments of Temporal", async () => {
+  const start = Temporal.Instant.from("2030-03-30T00:00Z");
+  const noon = Temporal.ZonedDateTime.from("2030-04-02T12:00[Europe/Berlin]");
+  const hour = Temporal.Duration.from({ hours: 1 });
+  const waits = [
+    [(ctx) => ctx.wait(Temporal.Duration.from("P1DT30M")), "2030-03-31T00:30:00.000Z"],
+    [(ctx) => ctx.wait(hour.negated()), "2030-03-30T00:00:00.000Z"],
+    [(ctx) => ctx.wait(start.add({ nanoseconds: 1 })), "2030-03-30T00:00:00.001Z"],
+    [(ctx) => ctx.wait(noon), "2030-04-02T10:00:00.000Z"],
+    [(ctx) => ctx.receive("never", hour), "2030-03-30T01:00:00.000Z"],
+    [(ctx) => ctx.receive("never", { timeout: noon }), "2030-04-02T10:00:00.000Z"],
+    [(ctx) => ctx.receive("go", noon), "2030-03-30T01:00:00.000Z"],
+  ];
+  for (const [wait, end] of waits) {
+    const options = { start, signals: [{ name: "go", at: hour }] };
+    const { output } = await playing((_, ctx) => wait(ctx).then(() => ctx.now()), options);
+    assert.equal(output, end, String(wait));
+  }
+  for (const [time, message] of [
+    [Temporal.Duration.from({ months: 1 }), /add it to a ZonedDateTime/],
+    [noon.toPlainDateTime(), /is no duration/],
+  ]) {
+    for (const call of [(_, ctx) => ctx.wait(time), (_, ctx) => ctx.receive("a", time)]) {
+      assert.match((await playing(call)).failure.message, message);
     }
   }
 });

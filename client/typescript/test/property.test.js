@@ -50,7 +50,7 @@ const MISTAKES = {
     "const entry of entries",
     "const entry of entries.toSorted((a, b) => a.call - b.call)",
   ],
-  "a caught failure is not recorded": ["journal.js", "!failed || !this.#recorder.hasJournal", "true"],
+  "a caught failure is not recorded": ["journal.js", "if (!failed)", "if (true)"],
   "a step begins before the caught failure is acknowledged": [
     "journal.js",
     "this.#log.acknowledged >= this.#barrier",

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { parseJson, RawValue, stringifyJson, task, TaskError } from "quorus-sdk";
+import { RawValue, stringifyJson, task, TaskError } from "quorus-sdk";
 import { play } from "quorus-sdk/testing";
 import { Checkpointed } from "../dist/durable/checkpointed.js";
 import { record, restore } from "../dist/durable/results.js";
@@ -54,19 +54,15 @@ test("secrets are masked inside of all results", () => {
   assert.equal(record(key, new Mask(secrets)).hadSecret, true);
 });
 
-test("a checkpoint has results that workers of 0.3.0 read, too", () => {
-  const [values, written] = [[new Date(0), undefined, 7], new Checkpointed()];
-  values.forEach((_, index) => written.match(index + 1, "a"));
-  const checkpoint = parseJson(written.with(values.map((value, index) => ({ call: index + 1, value: stored(value) }))));
-  const read = new Checkpointed(checkpoint);
-  assert.deepEqual(
-    values.map((_, index) => restore(read.match(index + 1, "a"))),
-    values,
-  );
-  assert.deepEqual(
-    checkpoint["quorus.steps"].map(({ result }) => result),
-    ["1970-01-01T00:00:00.000Z", null, 7],
-  );
+test("a result in a checkpoint keeps its types", () => {
+  const steps = [
+    { name: "a", result: "1970-01-01T00:00:00.000Z", tagged: { "quorus.datetime": "1970-01-01T00:00:00.000Z" } },
+    { name: "a", result: null, tagged: { "quorus.undefined": null } },
+    { name: "a", result: 7 },
+  ];
+  const read = new Checkpointed({ "quorus.steps": steps });
+  const results = steps.map((_, index) => restore(read.match(index + 1, "a")));
+  assert.deepEqual(results, [new Date(0), undefined, 7]);
 });
 
 const HOUR = 3_600_000;

@@ -59,8 +59,6 @@ export async function simulate(Journal, tree, random, crashes) {
     const later = () => new Promise((resolve) => pending.push(resolve));
     const state = { isAlive: true, ending: undefined };
     const recorder = {
-      hasJournal: true,
-      hasBegins: tree.isNewer,
       onlyReplays,
       patienceMs: 2 ** 30,
       now: () => 0,

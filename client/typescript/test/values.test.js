@@ -5,9 +5,10 @@ import { once } from "node:events";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Client, InvalidValueError, parseJson, stringifyJson, VERSION, Worker } from "quorus-sdk";
+import { readText } from "../dist/environment.js";
 import { Secrets } from "../dist/secrets/secrets.js";
 import { UnsentLines } from "../dist/worker/thread/lines.js";
-import { library, repository, temporaryFolder } from "./helpers.js";
+import { library, repository, temporaryFolder, vectors } from "./helpers.js";
 
 test("large integers stay exact, and other values stay as they are", () => {
   const json =
@@ -43,16 +44,20 @@ test("of too many log lines the first and the last are kept, with their numbers"
 
 const read = async (secrets, name, place) => (await secrets.resolve([name], place ? [{ name, place }] : [])).get(name);
 
-test("the file of a secret may be saved in any usual way", async () => {
+test("text files are read as in the vectors", async () => {
   const folder = temporaryFolder();
-  const utf16 = Buffer.from("\ufeffpässword\r\n", "utf16le");
-  const files = ["pässword", "pässword\n", "\ufeffpässword\r\n", utf16, Buffer.from(utf16).swap16()];
-  for (const content of files) {
-    writeFileSync(join(folder, "db"), content);
-    assert.equal(await read(new Secrets({ folder }, {}), "db"), "pässword");
+  const file = join(folder, "db");
+  for (const { name, hex, text, secret } of vectors("text").read) {
+    writeFileSync(file, hex, "hex");
+    assert.deepEqual([readText(file, "it"), await read(new Secrets({ folder }, {}), "db")], [text, secret], name);
   }
-  writeFileSync(join(folder, "db"), Buffer.from("pässword", "latin1"));
-  await assert.rejects(read(new Secrets({ folder }, {}), "db"), /not text in UTF-8/);
+  const isRefusal = ({ message }) =>
+    message.includes(file) && /(not valid UTF-|NUL characters).*; save it as UTF-8$/.test(message);
+  for (const { name, hex } of vectors("text").refused) {
+    writeFileSync(file, hex, "hex");
+    assert.throws(() => readText(file, "it"), isRefusal, name);
+    await assert.rejects(read(new Secrets({ folder }, {}), "db"), isRefusal, name);
+  }
   assert.equal(await read(new Secrets({ folder }, { QUORUS_SECRET_DB: "first" }), "db"), "first");
 });
 

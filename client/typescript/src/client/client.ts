@@ -168,21 +168,10 @@ export class Client implements Disposable {
     const namespace = isText ? session.namespace : "default";
     const text = isText ? workflow : sourceOf(workflow, session.namespace);
     const definition = { case: "source", value: { text } } as const;
-    const send = async (dryRun: boolean) => {
-      const { reuseVersion, keepLatest } = options;
-      const request = { definition, namespace, dryRun, reuseVersion, keepLatest, principal: session.principal };
-      const answer = await session.call(WorkflowService.method.applyWorkflow, request, options);
-      if (namespace === "default" || answer.workflow?.workflow?.metadata?.namespace) return answer;
-      const cause = `the node is older than 0.4.0, and ignores the client's namespace \`${namespace}\``;
-      const effect = `the workflow was ${dryRun ? "not applied" : "applied in `default`"}`;
-      throw new ConfigurationError(
-        `${cause}, so ${effect}. Write \`namespace\` into its \`metadata\`, or upgrade the nodes`,
-      );
-    };
+    const { reuseVersion, keepLatest } = options;
     try {
-      // Nodes of 0.3.0 ignore the namespace. While a cluster is upgraded, one may get only the second call.
-      if (namespace !== "default") await send(true);
-      const answer = await send(false);
+      const request = { definition, namespace, reuseVersion, keepLatest, principal: session.principal };
+      const answer = await session.call(WorkflowService.method.applyWorkflow, request, options);
       if (answer.revision > this.#revision) this.#revision = answer.revision;
       return {
         name: answer.workflow?.workflow?.metadata?.name ?? "",

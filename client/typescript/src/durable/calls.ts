@@ -16,7 +16,7 @@ import { type Entry, NAME_BYTES_MAX, REPLY, type Wait } from "./entry.js";
 import { ChildFailed, detailsOf, invalidStep, Mistake, StepFailed, StepInterrupted, typeOf } from "./errors.js";
 import { Instead, type Request } from "./request.js";
 import { record, restore } from "./results.js";
-import { type Duration, endOf } from "./time.js";
+import { endOf, type Time } from "./time.js";
 
 const SIGNALS_MAX = 16;
 /** Nodes refuse times from here on. */
@@ -29,34 +29,26 @@ export const MIXED = "a task can't use both ctx.checkpoint and the calls of a du
 const running = new AsyncLocalStorage<{ attempt: Attempt; name: string; isOver: boolean }>();
 
 export function callsOf(attempt: Attempt, task: Task<never>): Calls {
-  /** `what` names the part of the call that needs format 5, and `newer` the one that needs format 6. */
-  function checkUse(name: string, what: string | undefined, newer: string | undefined): void {
+  function checkUse(name: string): void {
     const outer = running.getStore();
     if (outer?.attempt === attempt && !outer.isOver) {
       throw invalidStep(`\`${name}\` is inside of the step \`${outer.name}\`, which a later attempt may skip`);
     }
     if (attempt.hasOwnCheckpoint) throw invalidStep(MIXED);
-    const missing = newer && !attempt.hasBegins ? newer : what && !attempt.hasJournal ? what : undefined;
-    if (!missing) return;
-    if (attempt.isCompat) throw invalidStep(`${missing} needs a worker without QUORUS_STEP_COMPAT`);
-    throw invalidStep(`${missing} needs a cluster of format ${newer ? 6 : 5}: upgrade all its nodes`);
   }
 
-  function allowed(request: Request, newer?: string): Request {
-    const what = request.undo ? "an undo" : { step: undefined, wait: "a wait", publish: "ctx.publish" }[request.kind];
-    checkUse(request.name, what, newer);
+  function allowed(request: Request): Request {
+    checkUse(request.name);
     return request;
   }
 
-  function call(describe: () => Request, newer?: string): Promise<never> {
-    return attempt.journal.call(() => allowed(describe(), newer)) as Promise<never>;
+  function call(describe: () => Request): Promise<never> {
+    return attempt.journal.call(() => allowed(describe())) as Promise<never>;
   }
 
   function nameOf(given: unknown, what: string): string {
     if (typeof given !== "string" || given === "") throw invalidStep(`${what} needs a name`);
-    const name = attempt.mask.text(given);
-    // A checkpoint of version 0.3.0 has the whole name.
-    return attempt.hasJournal && attempt.older.length === 0 ? cut(name, NAME_BYTES_MAX) : name;
+    return cut(attempt.mask.text(given), NAME_BYTES_MAX);
   }
 
   function undoOf(callName: string, undo: StepName["undo"]): Pick<Request, "undo" | "check"> {
@@ -201,12 +193,12 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
 
   return {
     step(given, body, ...args) {
-      const { name, atMostOnce } = typeof given === "object" ? { ...given } : { name: given, atMostOnce: false };
+      const name = typeof given === "object" ? given?.name : given;
       if (attempt.cancellation?.reason === "requested") {
         const remedy = attempt.flags.tidiesUp ? "" : ". To execute steps then, give the task the option `tidyUp`";
         attempt.log(`the step \`${name}\` is refused, because the attempt was cancelled${remedy}`);
       }
-      return call(() => step(given, body, args), atMostOnce ? "atMostOnce" : undefined);
+      return call(() => step(given, body, args));
     },
 
     addUndo: (given, undo, value) =>
@@ -219,9 +211,9 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
 
     now: () => call(() => ({ ...step("now", () => new Date(attempt.now()).toISOString(), []), read: dateOf })),
 
-    wait: (time: Duration | Date) => call(() => wait("wait", endOf(time), () => undefined)),
+    wait: (time: Time) => call(() => wait("wait", endOf(time), () => undefined)),
 
-    receive: (names: string | readonly string[], given?: Duration | Date | ReceiveOptions) =>
+    receive: (names: string | readonly string[], given?: Time | ReceiveOptions) =>
       call(() => {
         const signals = [names].flat().map((name) => nameOf(name, "a signal"));
         if (signals.length === 0 || signals.length > SIGNALS_MAX) {
@@ -232,8 +224,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
           const remedy = "Add it, apply the workflow, and use `quorus runs migrate`";
           throw invalidStep(`\`${unknown}\` is not among the \`signals\` of the run's definition. ${remedy}`);
         }
-        const isOptions = typeof given === "object" && !(given instanceof Date);
-        const { timeout, schema }: ReceiveOptions = isOptions ? given : { timeout: given };
+        const { timeout, schema } = isOptions(given) ? given : { timeout: given };
         return receive(signals, timeout === undefined ? {} : endOf(timeout), schema);
       }),
 
@@ -241,19 +232,17 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       call(() => {
         if (!signal?.id) throw invalidStep("ctx.reply needs what ctx.receive has returned, or an object with its `id`");
         return reply(signal.id, value);
-      }, "ctx.reply"),
+      }),
 
     child: (workflow: Child, input?: unknown, options?: ChildOptions) => call(() => childRun(workflow, input, options)),
 
     startChild: (workflow: Child, input?: unknown, options?: ChildOptions) =>
-      attempt.journal.start(() =>
-        allowed({ ...childRun(workflow, input, options), begins: true }, "ctx.startChild"),
-      ) as never,
+      attempt.journal.start(() => allowed({ ...childRun(workflow, input, options), begins: true })) as never,
 
     patched(given) {
       try {
         const name = nameOf(given, "a patch");
-        checkUse(name, undefined, "ctx.patched");
+        checkUse(name);
         return attempt.journal.patched(name);
       } catch (error) {
         throw attempt.journal.fail(error as TaskError);
@@ -262,7 +251,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
 
     continueWith: (input) =>
       attempt.journal.continueWith(() => {
-        checkUse("continueWith", undefined, "ctx.continueWith");
+        checkUse("continueWith");
         return inputOf(input, "the input of the next round", "leave it out, and read it inside of a step");
       }) as Promise<never>,
 
@@ -273,6 +262,11 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
         return { kind: "publish", name, execute: async () => encoded, read: () => undefined };
       }),
   };
+}
+
+/** A `Date` and each type of `Temporal` have another tag. */
+function isOptions(given: unknown): given is ReceiveOptions {
+  return Object.prototype.toString.call(given) === "[object Object]";
 }
 
 function valueOf({ value }: Entry): unknown {
@@ -289,12 +283,8 @@ export function resultOf({ kind, value }: Entry): unknown {
 }
 
 function recorded(name: string, value: unknown, attempt: Attempt): ReturnType<typeof record> {
-  const { mask, isCompat } = attempt;
   try {
-    if (!isCompat) return record(value, mask);
-    const plain = stringifyJson(value);
-    const json = mask.json(plain);
-    return { json, hadSecret: json !== plain };
+    return record(value, attempt.mask);
   } catch (error) {
     const message = `the result of the step \`${name}\`: ${messageOf(error)}`;
     const mistake = new Mistake("InvalidOutput", message, { cause: error });

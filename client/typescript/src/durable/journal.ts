@@ -342,11 +342,9 @@ export class Journal {
       const value = await execute();
       this.#executed.push({ open, entry: { ...open.entry, value, endedMs: this.#recorder.now() } });
     } catch (thrown) {
-      const { isCompat } = this.#recorder;
-      // `asStepFailed` changes an error, so it gets only the message of one that must stay as it is.
-      const original = asStepFailed(isCompat && thrown instanceof Error ? thrown.message : thrown);
+      const original = asStepFailed(thrown);
       const entry = { ...open.entry, undo: undefined, failure: this.#recorder.failureOf(original) };
-      const error = isCompat ? thrown : asRecorded(original, entry.failure);
+      const error = asRecorded(original, entry.failure);
       const failed = { open, entry: { ...entry, endedMs: this.#recorder.now() }, error };
       if (open.request.atMostOnce) this.#finalErrors.add(error);
       // A further call would record a mistake, and corrected code could no longer replace it.
@@ -387,7 +385,7 @@ export class Journal {
   #recordFailure(): void {
     const failed = this.#undecided;
     this.#undecided = undefined;
-    if (!failed || !this.#recorder.hasJournal) return;
+    if (!failed) return;
     this.#finalErrors.add(failed.error);
     this.#barrier = this.#log.add(failed.entry);
     this.#got = this.#log.ends.length;

@@ -6,13 +6,7 @@ import type { CallKind, Entry, Failed, Flags, Suspension, Wait, Waits } from "./
 
 /** What a journal needs of its attempt. */
 export interface Recorder {
-  /** False if only the results of steps are stored, in the checkpoint. */
-  readonly hasJournal: boolean;
-  /** False before format 6: there are no BEGIN entries, and so only one wait at a time. */
-  readonly hasBegins: boolean;
   readonly flags: Flags;
-  /** True if steps have the results and failures of version 0.3.0. */
-  readonly isCompat: boolean;
   /** True in a test of recorded calls. No other call is executed, and the attempt is suspended after the last entry. */
   readonly onlyReplays: boolean;
   /** True if no hash of arguments may be recorded. That of a short value would reveal it. */

@@ -123,15 +123,6 @@ export function restore(json: string): unknown {
   return json.includes(TAGGED) ? untagged(value) : value;
 }
 
-/** @internal The result as version 0.3.0 wrote it. Values that it refused keep their tags. */
-export function withoutTags(json: string): string {
-  try {
-    return json.includes(TAGGED) ? stringifyJson(restore(json)) : json;
-  } catch {
-    return json;
-  }
-}
-
 function untagged(value: unknown): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return value.map(untagged);

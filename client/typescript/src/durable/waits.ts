@@ -42,11 +42,6 @@ export class OpenWaits {
   /** The call has no end in the journal. Throws if the function has too many. */
   add(open: Open): void {
     const { wait, begins, name } = open.request;
-    const [other] = this.#recorder.hasBegins ? [] : [...this.#waits, ...this.#children];
-    if (other) {
-      const what = `\`${name}\` begins while \`${other.entry.name}\` is open`;
-      throw invalidStep(`${what}, but a function has one wait at a time before format 6: upgrade all nodes`);
-    }
     const [set, what] = wait?.child ? [this.#children, "child runs"] : [this.#waits, "waits"];
     if (set.size >= OPEN_MAX) {
       throw invalidStep(`\`${name}\` begins while ${OPEN_MAX} ${what} are open: await some of them first`);
@@ -83,7 +78,7 @@ export class OpenWaits {
 
   /** Starts the child runs that are not the function's only open call. A suspension starts such a one. */
   startChildren(hasOtherCalls: boolean): void {
-    if (!this.#recorder.hasBegins || (!hasOtherCalls && this.#waits.size + this.#children.size < 2)) return;
+    if (!hasOtherCalls && this.#waits.size + this.#children.size < 2) return;
     for (const open of this.#children) if (!open.entry.begin) this.#log.begin(open);
   }
 

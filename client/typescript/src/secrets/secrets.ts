@@ -83,13 +83,7 @@ export class Secrets {
     });
     if (!found.isFile()) throw new Error(`${path} is no regular file`);
     if (found.size > FILE_BYTES_MAX) throw new Error(`${path} has more than ${FILE_BYTES_MAX} bytes`);
-    const bytes = await readFile(path);
-    let text: string;
-    try {
-      text = decodeText(bytes);
-    } catch {
-      throw new Error(`${path} is not text in UTF-8; save it as such`);
-    }
+    const text = decodeText(await readFile(path), path);
     // Editors and `echo` add a line break.
     const value = text.replace(/\r?\n$/, "");
     if (value === "") throw new Error(`${path} is empty`);

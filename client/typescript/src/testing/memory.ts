@@ -1,13 +1,11 @@
 // An attempt without a worker and a node, for `play` and `replay`.
 
-import { wantsStepCompat } from "../durable/compat.js";
 import type { Encryption } from "../encryption.js";
 import { Secrets } from "../secrets/secrets.js";
 import type { Tools } from "../worker/execute.js";
 import type { Assignment } from "../worker/protocol.js";
 import { nameOfChild, type Task } from "../worker/task.js";
 
-const FORMAT = 6;
 const QUIET = { debug() {}, info() {}, warn() {}, error() {} };
 
 /** The definition has all that the task declares. */
@@ -31,8 +29,6 @@ export function assignmentFor(task: Task<never>, runId: string, given: Partial<A
     tracestate: "",
     secrets: [],
     secretPlaces: [],
-    format: FORMAT,
-    hasJournal: true,
     hasCompensation: true,
     children: children.map(nameOfChild),
     undo: [],
@@ -42,11 +38,5 @@ export function assignmentFor(task: Task<never>, runId: string, given: Partial<A
 
 export function toolsFor(task: Task<never>, encryption?: Encryption, values: Record<string, string> = {}): Tools {
   const secrets = new Secrets({ values }, {});
-  return {
-    tasks: new Map([[task.type, task]]),
-    secrets,
-    encryption,
-    logger: QUIET,
-    wantsStepCompat: wantsStepCompat(),
-  };
+  return { tasks: new Map([[task.type, task]]), secrets, encryption, logger: QUIET };
 }

@@ -5,6 +5,7 @@ import type { Client } from "../client/client.js";
 import { type Recording, withOpenWait } from "../client/recording.js";
 import type { Entry } from "../durable/entry.js";
 import type { Encryption } from "../encryption.js";
+import { decodeText } from "../environment.js";
 import { ConfigurationError, QuorusError } from "../errors.js";
 import { parseJson } from "../json.js";
 import { encode } from "../payload.js";
@@ -124,7 +125,7 @@ interface Printed {
 }
 
 async function read(file: string | URL, given: unknown, encryption: Encryption | undefined): Promise<Recording> {
-  const saved = parseJson(await readFile(file, "utf8")) ?? {};
+  const saved = parseJson(decodeText(await readFile(file), file)) ?? {};
   const {
     events,
     input = null,

@@ -1,6 +1,6 @@
 // The clock and the signals of `play`.
 
-import { type Duration, endOf } from "../durable/time.js";
+import { endOf, epochMsOf, type Moment, type Time } from "../durable/time.js";
 import type { Task } from "../worker/task.js";
 
 /** A signal for {@link play}. */
@@ -11,18 +11,18 @@ export interface PlayedSignal {
   /** The key of its reply in `replies`. Default: its index in `signals`. */
   readonly id?: string;
   /** When it is sent: a time, or a duration after the start. Default: at the start. */
-  readonly at?: Duration | Date;
+  readonly at?: Time;
 }
 
 /** Options of {@link play}. */
 export interface PlayOptions {
   /** The time at which the run starts. Default: now. */
-  start?: Date;
+  start?: Moment;
   signals?: readonly PlayedSignal[];
   /** A function or a task for each child workflow, by name. Default: the tasks among the `children` are played. */
   children?: Readonly<Record<string, Task<never> | ((input: never) => unknown)>>;
   /** Cancels the run: at a time, a duration after the start, or when the signal is aborted, for example by a step. */
-  cancel?: Duration | Date | AbortSignal;
+  cancel?: Time | AbortSignal;
   /** `play` throws after so many attempts, because the function may never end. Each wait needs one. Default: 1000. */
   attemptsMax?: number;
 }
@@ -42,12 +42,13 @@ export class Stage {
 
   constructor(options: PlayOptions) {
     const { start = new Date(), signals = [], cancel } = options;
-    const timeOf = (time: Duration | Date) => {
+    const startMs = epochMsOf(start);
+    const timeOf = (time: Time) => {
       const end = endOf(time);
-      return "untilMs" in end ? end.untilMs : start.getTime() + end.forMs;
+      return "untilMs" in end ? end.untilMs : startMs + end.forMs;
     };
     this.options = options;
-    this.nowMs = start.getTime();
+    this.nowMs = startMs;
     this.signals = signals
       .map((one, index) => ({ ...one, id: one.id ?? String(index), atMs: timeOf(one.at ?? 0) }))
       .toSorted((a, b) => a.atMs - b.atMs);

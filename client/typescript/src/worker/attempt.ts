@@ -25,8 +25,6 @@ const ENTRY_BYTES = 600;
 const UNIT = /^[!-~]{1,200}$/;
 /** A loop may report progress in each turn. More than this would only keep the lease thread busy. */
 const PROGRESS_EVERY_MS = 10;
-/** The first format that has blocked functions, several waits and rounds. */
-const FORMAT_OF_BEGINS = 6;
 const NO_SECRETS = new Mask([]);
 
 /** What an attempt needs of its worker. */
@@ -63,9 +61,7 @@ export class Attempt implements Recorder {
   encryptedInput: Encoded | undefined;
   /** Of a compensation: the entries to undo, decrypted. */
   undo: readonly Entry[] = [];
-  older = new Checkpointed();
   hasOwnCheckpoint = false;
-  isCompat = false;
   flags: Flags = {};
   usage: Usage | undefined;
   readonly #host: Host;
@@ -111,14 +107,6 @@ export class Attempt implements Recorder {
     return this.#journal!;
   }
 
-  get hasJournal(): boolean {
-    return this.task.hasJournal && !this.isCompat;
-  }
-
-  get hasBegins(): boolean {
-    return this.hasJournal && this.task.format >= FORMAT_OF_BEGINS;
-  }
-
   get isRepairable(): boolean {
     return this.flags.repairable === true;
   }
@@ -149,12 +137,8 @@ export class Attempt implements Recorder {
   }
 
   /** Decides which rules apply. That must be known before the input is read. */
-  adopt({ repairable = false, tidyUp = false }: Task<never>, wantsStepCompat: boolean): void {
-    const { journal, undo } = this.task;
-    // The order of a journal depends on recorded failures. So the steps of 0.3.0 are kept in the checkpoint, and a
-    // function that has a journal goes on as it began.
-    this.isCompat = wantsStepCompat && journal.length + undo.length === 0;
-    if (!this.hasBegins) return;
+  adopt({ repairable = false, tidyUp = false }: Task<never>): void {
+    const { journal } = this.task;
     this.flags = { repairable: repairable || journal.some((entry) => entry.repairable), tidiesUp: tidyUp };
   }
 
@@ -165,14 +149,14 @@ export class Attempt implements Recorder {
       throw new Error("the journal is encrypted, and this worker has no keys");
     }
     this.lastCheckpoint = this.#decrypt(checkpoint);
-    if (this.lastCheckpoint) this.older = new Checkpointed(decode(this.lastCheckpoint));
-    this.hasOwnCheckpoint = this.older.isForeign;
+    const older = new Checkpointed(this.lastCheckpoint ? decode(this.lastCheckpoint) : undefined);
+    this.hasOwnCheckpoint = older.isForeign;
     this.undo = this.#decryptAll(undo);
-    this.#journal = new Journal(this, this.#decryptAll(journal), this.older);
+    this.#journal = new Journal(this, this.#decryptAll(journal), older);
   }
 
   poll(...[offset, list]: Parameters<Poller["poll"]>): Promise<readonly Entry[]> | undefined {
-    if (!this.hasBegins || !this.#host.answersPolls) return undefined;
+    if (!this.#host.answersPolls) return undefined;
     const endAt = this.#startedAt + (Number(this.task.attemptTimeoutMs) || Infinity) / 2;
     this.#poller ??= new Poller({
       spareMs: () => (this.cancellation || this.#host.isStopping ? 0 : endAt - performance.now()),
@@ -319,7 +303,6 @@ export class Attempt implements Recorder {
   }
 
   async append(offset: number, entries: readonly Entry[]): Promise<void> {
-    if (!this.hasJournal) return this.store(this.older.with(entries));
     let append = { offset, entries: [] as Entry[], bytes: 0 };
     for (const entry of entries) {
       const { kind, name, failure } = entry;

@@ -1,5 +1,5 @@
 import type { Recordable, Recorded } from "../durable/results.js";
-import type { Duration } from "../durable/time.js";
+import type { Time } from "../durable/time.js";
 import type { Serialized } from "../json.js";
 import type { Schema } from "../schema.js";
 import type { Workflow } from "../workflow/workflow.js";
@@ -25,7 +25,7 @@ export interface ChildHandle<Output = unknown> extends Promise<Output> {
 
 /** Options of {@link Calls.receive}. */
 export interface ReceiveOptions<Value = unknown> {
-  readonly timeout?: Duration | Date | undefined;
+  readonly timeout?: Time | undefined;
   /** A repairable function never gets a signal that does not fit. Others get a `TaskError` of the type `InvalidSignal`. */
   readonly schema?: Schema<unknown, Value> | undefined;
 }
@@ -77,7 +77,7 @@ export interface Calls {
   now(): Promise<Date>;
 
   /** Waits for a duration or until a time. Meanwhile the task has no slot: this attempt ends, and a later one goes on. */
-  wait(time: Duration | Date): Promise<void>;
+  wait(time: Time): Promise<void>;
 
   /** Waits like {@link wait} for the oldest signal with one of these names. Gives `undefined` at the timeout. */
   receive<Value = unknown>(names: string | readonly string[]): Promise<Received<Value>>;
@@ -87,7 +87,7 @@ export interface Calls {
   ): Promise<Received<Value>>;
   receive<Value = unknown>(
     names: string | readonly string[],
-    timeout: Duration | Date | ReceiveOptions<Value> | undefined,
+    timeout: Time | ReceiveOptions<Value> | undefined,
   ): Promise<Received<Value> | undefined>;
 
   /** Answers the `run.ask` that has sent this signal. With an `Error` as the value, that call throws `AskFailedError`. */

@@ -22,7 +22,6 @@ export interface Tools {
   readonly secrets: Secrets;
   readonly encryption: Encryption | undefined;
   readonly logger: Logger;
-  readonly wantsStepCompat: boolean;
 }
 
 export function execute(attempt: Attempt, tools: Tools): Promise<Outcome> {
@@ -37,7 +36,7 @@ async function outcomeOf(attempt: Attempt, tools: Tools): Promise<Outcome> {
       const message = `this worker executes ${[...tools.tasks.keys()].join(", ")}, not \`${type}\``;
       throw new TaskError("UnknownTaskType", message, { nothingDone: true });
     }
-    attempt.adopt(task, tools.wantsStepCompat);
+    attempt.adopt(task);
     const input = await inputOf(attempt, task, tools);
     if (attempt.cancellation) return stopped(attempt, true);
     const onStray = (error: unknown, isThrown: boolean) => stray(attempt, error, isThrown, tools);

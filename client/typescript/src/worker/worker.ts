@@ -1,5 +1,4 @@
 import { type ConnectionOptions, currentKey, resolveSettings, type Settings } from "../connection/settings.js";
-import { wantsStepCompat } from "../durable/compat.js";
 import { Encryption } from "../encryption.js";
 import { ConfigurationError, messageOf, QuorusError } from "../errors.js";
 import { defaultLogger, type Logger } from "../logger.js";
@@ -73,7 +72,6 @@ export class Worker implements AsyncDisposable {
       secrets: new Secrets(options.secrets ?? {}, env),
       encryption: options.encryption ?? Encryption.fromEnvironment(env),
       logger: options.logger ?? defaultLogger,
-      wantsStepCompat: wantsStepCompat(env),
     };
     for (const given of options.tasks ?? []) this.#add(given);
   }
