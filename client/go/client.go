@@ -134,29 +134,13 @@ const (
 
 func (c *Client) apply(ctx context.Context, definition []byte, mode applyMode) (*Applied, error) {
 	source := &quorusv1.Source{Text: string(definition)}
-	apply := func(dryRun bool) (*quorusv1.ApplyWorkflowResponse, error) {
-		request := &quorusv1.ApplyWorkflowRequest{
-			Definition: &quorusv1.ApplyWorkflowRequest_Source{Source: source}, Namespace: c.namespace, Principal: c.principal, DryRun: dryRun,
-			ReuseVersion: mode != deploy, KeepLatest: mode >= startVariant,
-		}
-		var reply quorusv1.ApplyWorkflowResponse
-		return &reply, c.withAllMistakes(ctx, source, c.call(ctx, quorusv1.WorkflowService_ApplyWorkflow_FullMethodName, request, &reply))
+	request := &quorusv1.ApplyWorkflowRequest{
+		Definition: &quorusv1.ApplyWorkflowRequest_Source{Source: source}, Namespace: c.namespace, Principal: c.principal,
+		ReuseVersion: mode != deploy, KeepLatest: mode >= startVariant,
 	}
-	if c.namespace != "default" {
-		// Older nodes ignore the namespace of the request, and would apply the workflow in "default".
-		tried, err := apply(true)
-		if err != nil {
-			return nil, err
-		}
-		if tried.Workflow.GetWorkflow().GetMetadata().GetNamespace() == "" {
-			message := fmt.Sprintf("this node is too old to put a workflow into the namespace `%s` of the client, so nothing was applied; "+
-				"name it in metadata.namespace, or upgrade the cluster", c.namespace)
-			return nil, &APIError{Code: codes.Unimplemented, Message: message}
-		}
-	}
-	reply, err := apply(false)
-	if err != nil {
-		return nil, err
+	var reply quorusv1.ApplyWorkflowResponse
+	if err := c.call(ctx, quorusv1.WorkflowService_ApplyWorkflow_FullMethodName, request, &reply); err != nil {
+		return nil, c.withAllMistakes(ctx, source, err)
 	}
 	c.mu.Lock()
 	c.revision = max(c.revision, reply.Revision)

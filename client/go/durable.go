@@ -15,7 +15,6 @@ import (
 
 	"quorus.invalid/go/internal/crypt"
 	"quorus.invalid/go/internal/journal"
-	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/internal/secret"
 	"quorus.invalid/go/internal/session"
 	"quorus.invalid/go/quorusv1"
@@ -48,18 +47,16 @@ type durableState struct {
 }
 
 func (a *attempt) isRepairable() bool {
-	return a.task.Format >= journal.Format && (a.def.durable.repairable || slices.ContainsFunc(a.task.Journal, (*journal.Entry).GetRepairable))
+	return a.def.durable.repairable || slices.ContainsFunc(a.task.Journal, (*journal.Entry).GetRepairable)
 }
-
-func (a *attempt) tidiesUp() bool { return a.task.Format >= journal.Format && a.def.durable.tidyUp }
 
 // runFunction calls main, and returns its output before it is masked. The error may be a *suspension or a
 // *continuation.
 func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*quorusv1.Payload, error)) (*quorusv1.Payload, error) {
 	config := journal.Config{
-		HasJournal: a.task.HasJournal, Append: a.appendEntries, Store: a.storeOlder, Failure: a.stepFailure,
+		Append: a.appendEntries, Failure: a.stepFailure,
 		Now: time.Now, Log: a.log, Ended: ErrNoAttempt, Patience: journalPatience, Settle: suspensionDelay,
-		SeveralWaits: a.task.Format >= journal.Format, Repairable: a.durable.repairable, TidiesUp: a.tidiesUp(),
+		Repairable: a.durable.repairable, TidiesUp: a.def.durable.tidyUp,
 		OnlyReplay: a.durable.onlyReplay, Cancelled: ErrCancelled, Poller: a.poller(),
 	}
 	if played, ok := a.host.(journal.Host); ok {
@@ -115,7 +112,7 @@ func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*
 // poller returns nil if the host can't poll.
 func (a *attempt) poller() *journal.Poller {
 	host, ok := a.host.(*session.Attempt)
-	if !ok || a.task.Format < journal.Format {
+	if !ok {
 		return nil
 	}
 	poller := &journal.Poller{
@@ -226,18 +223,6 @@ func (a *attempt) appendEntries(offset int, entries []*journal.Entry) error {
 		batch, size = append(batch, entry), size+bytes
 	}
 	return send()
-}
-
-func (a *attempt) storeOlder(steps []journal.OlderStep) error {
-	text, err := journal.EncodeOlder(steps)
-	if err != nil {
-		return refusal(err)
-	}
-	sealed, err := a.seal(payload.JSON(text), "the checkpoint", true)
-	if err != nil {
-		return refusal(err)
-	}
-	return a.store(context.WithoutCancel(a.ctx), sealed, nil)
 }
 
 // recordedErrors keep their identity in the journal, by the type of their failure.

@@ -90,14 +90,6 @@ func durableAttempt(ctx context.Context, what, name string) (*attempt, string, e
 	return a, a.mask.Text(name), nil
 }
 
-// newerAttempt is durableAttempt for a call that needs format 6.
-func newerAttempt(ctx context.Context, what, name string) (*attempt, string, error) {
-	if a := attemptOf(ctx); a != nil && a.task.Format < journal.Format {
-		return nil, "", a.fail(journal.Invalid("%s needs a cluster of format %d: upgrade all its nodes", what, journal.Format))
-	}
-	return durableAttempt(ctx, what, name)
-}
-
 // call returns the end of a call. Only a child run's has a failure.
 func (a *attempt) call(ctx context.Context, request journal.Request) (journal.Result, error) {
 	result, err := a.durable.journal.Call(ctx, request)
@@ -182,9 +174,6 @@ func Do(ctx context.Context, name string, fn func(context.Context) error, option
 
 func step[T any](ctx context.Context, request journal.Request, fn func(context.Context) (T, error), undo *undoDefinition) (result T, err error) {
 	a, name, err := durableAttempt(ctx, "a step", request.Name)
-	if err == nil && request.AtMostOnce {
-		_, _, err = newerAttempt(ctx, "AtMostOnce", name)
-	}
 	if err != nil {
 		return result, err
 	}
@@ -246,9 +235,6 @@ func (a *attempt) logRefusal(ctx context.Context, name string, err error) {
 
 func (a *attempt) encodeResult(name string, value any) (*quorusv1.Payload, error) {
 	plain, err := payload.Encode(value)
-	if err == nil && !a.task.HasJournal && !payload.IsJSON(plain) {
-		err = errors.New("a value that is not JSON needs a cluster of format 5")
-	}
 	if err != nil {
 		return nil, a.mistake(&TaskError{Type: "InvalidOutput", Message: fmt.Sprintf("the result of the step `%s`", name), Err: err, NonRetryable: true})
 	}
@@ -295,7 +281,7 @@ func Publish(ctx context.Context, name string, value any) error {
 // Patched reports whether this run takes the new way of a change of the code. It is false in a run that had passed this
 // place before the change, and stays the same for a name. Only the function itself may ask, not another goroutine.
 func Patched(ctx context.Context, name string) bool {
-	a, name, err := newerAttempt(ctx, "Patched", name)
+	a, name, err := durableAttempt(ctx, "Patched", name)
 	if err != nil {
 		return false
 	}
@@ -323,7 +309,7 @@ func (*continuation) Error() string {
 // ContinueWith returns an error. A function that returns it begins again with this input, an empty journal and a new
 // idempotency key. Unread signals and published values stay. Open child runs are cancelled.
 func ContinueWith(ctx context.Context, input any) error {
-	a, _, err := newerAttempt(ctx, "ContinueWith", "continue")
+	a, _, err := durableAttempt(ctx, "ContinueWith", "continue")
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func Child[Out any](ctx context.Context, workflow string, input any, options ...
 // StartChild starts a child run like [Child], and returns when that is recorded. The future has its output, or the
 // reason why it was not started. The child is cancelled by [Future.Cancel], by the end of ctx, and when the function ends.
 func StartChild[Out any](ctx context.Context, workflow string, input any, options ...ChildOption[Out]) *Future[Out] {
-	a, workflow, err := newerAttempt(ctx, "StartChild", workflow)
+	a, workflow, err := durableAttempt(ctx, "StartChild", workflow)
 	if err != nil {
 		return &Future[Out]{err: err}
 	}

@@ -136,7 +136,7 @@ func (a *attempt) checkUndo(step string, undo *undoDefinition) error {
 	if a.def.durable.undo[undo.name] != undo {
 		return journal.Invalid("the step `%s` has an undo that is not in WithUndo of its task", step)
 	}
-	if a.task.HasJournal && !a.task.HasCompensation && !a.durable.declaresAll {
+	if !a.task.HasCompensation && !a.durable.declaresAll {
 		remedy := fmt.Sprintf(`compensate: {task: {type: %s.undo}, with: "${self.with}"}`, a.def.taskType)
 		return journal.Invalid("the step `%s` has an undo, but nothing would call it. Add this to the step of the workflow: %s. Then use `quorus runs migrate`", step, remedy)
 	}

@@ -49,7 +49,7 @@ type Signal struct {
 	Name   string
 	Sender string
 	Value  Value
-	// ID is for [Reply]. It is empty before format 6, and is no part of the signal's JSON.
+	// ID is for [Reply]. It is no part of the signal's JSON.
 	ID string `json:"-"`
 }
 
@@ -238,7 +238,7 @@ func ReplyWithError(ctx context.Context, signal Signal, answer error) error {
 }
 
 func sendReply(ctx context.Context, signal Signal, content func(*attempt) (reply, error)) error {
-	a, _, err := newerAttempt(ctx, "a reply", replyName)
+	a, _, err := durableAttempt(ctx, "a reply", replyName)
 	if err != nil {
 		return err
 	}

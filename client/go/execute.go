@@ -162,7 +162,7 @@ func (a *attempt) outcomeOf(err error) *quorusv1.TaskOutcome {
 		return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Suspended{Suspended: s.wait}}
 	}
 	if next, ok := err.(*continuation); ok {
-		continued := &quorusv1.TaskContinued{Input: next.input, Repairable: a.durable.repairable, TidiesUp: a.tidiesUp()}
+		continued := &quorusv1.TaskContinued{Input: next.input, Repairable: a.durable.repairable, TidiesUp: a.def.durable.tidyUp}
 		return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Continued{Continued: continued}}
 	}
 	err = withoutTypedNil(err)

@@ -1,13 +1,11 @@
 package quorustest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 
@@ -16,6 +14,7 @@ import (
 	quorus "quorus.invalid/go"
 	"quorus.invalid/go/internal/journal"
 	"quorus.invalid/go/internal/payload"
+	"quorus.invalid/go/internal/textfile"
 	"quorus.invalid/go/quorusv1"
 )
 
@@ -115,7 +114,7 @@ func replay(ctx context.Context, task quorus.AnyTask, recording *journal.Recordi
 		return fmt.Errorf("quorustest: %w", err)
 	}
 	recorded := recording.Task
-	recorded.Type, recorded.IdempotencyKey, recorded.HasJournal, recorded.Format = playable.Type, journal.Unknown, true, journal.Format
+	recorded.Type, recorded.IdempotencyKey = playable.Type, journal.Unknown
 	failure := playable.Replay(ctx, recording)
 	if failure == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -142,9 +141,9 @@ func readJournal(path string, recording *journal.Recording) error {
 		Round   uint64
 		Waiting *savedEvent
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err == nil {
-		err = json.Unmarshal(text, &file)
+		err = json.Unmarshal([]byte(text), &file)
 	}
 	if err != nil || file.Events == nil {
 		return cmp.Or(err, errors.New("it has no `events`"))
@@ -188,9 +187,8 @@ func (e savedEvent) entry() (*journal.Entry, error) {
 
 func payloadOf(text json.RawMessage) *quorusv1.Payload {
 	// The file is indented, and a quorus.Value would pass that on.
-	var compact bytes.Buffer
-	if json.Compact(&compact, text) != nil {
+	if text.Compact() != nil {
 		return nil
 	}
-	return payload.JSON(compact.Bytes())
+	return payload.JSON(text)
 }

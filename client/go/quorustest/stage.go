@@ -213,7 +213,7 @@ func (r *run) execute() error {
 		Namespace: "default", Workflow: r.task.Type, RunId: r.id, RunUid: r.id, Step: "main", Type: r.task.Type,
 		Attempt: r.attempt, Token: uint64(r.attempts), IdempotencyKey: r.key(), Round: r.round,
 		Input: r.input, Checkpoint: r.checkpoint, Journal: slices.Clone(r.journal),
-		HasJournal: true, HasCompensation: true, Format: journal.Format, Children: slices.Collect(maps.Keys(r.task.Children)),
+		HasCompensation: true, Children: slices.Collect(maps.Keys(r.task.Children)),
 	}
 	if r.of != nil {
 		task.Type, task.Undo, task.UndoneKey, retry = r.task.Type+".undo", r.of.toUndo(), r.of.key(), nil

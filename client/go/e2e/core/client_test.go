@@ -163,17 +163,10 @@ func TestApprovalsListsAndStubs(t *testing.T) {
 	}
 }
 
-// fakeNode ignores the namespace of an apply, hides the output of the run "hidden", and sends others in parts.
+// fakeNode hides the output of the run "hidden", and sends others in parts.
 type fakeNode struct {
 	quorusv1.UnimplementedWorkflowServiceServer
 	quorusv1.UnimplementedRunServiceServer
-}
-
-func (fakeNode) ApplyWorkflow(_ context.Context, r *quorusv1.ApplyWorkflowRequest) (*quorusv1.ApplyWorkflowResponse, error) {
-	if !r.DryRun {
-		return nil, status.Error(codes.Aborted, "applied in the wrong namespace")
-	}
-	return &quorusv1.ApplyWorkflowResponse{}, nil
 }
 
 func (fakeNode) GetRun(_ context.Context, r *quorusv1.GetRunRequest) (*quorusv1.GetRunResponse, error) {
@@ -195,17 +188,13 @@ func (fakeNode) GetPayload(_ context.Context, r *quorusv1.GetPayloadRequest) (*q
 	return &quorusv1.GetPayloadResponse{Payload: &quorusv1.Payload{Data: []byte(`le"`)}}, nil
 }
 
-func TestOlderNodesHiddenValuesAndReferences(t *testing.T) {
+func TestHiddenValuesAndReferences(t *testing.T) {
 	t.Parallel()
 	server, listener := grpc.NewServer(), listen(t)
-	quorusv1.RegisterWorkflowServiceServer(server, fakeNode{})
 	quorusv1.RegisterRunServiceServer(server, fakeNode{})
 	go server.Serve(listener)
 	defer server.Stop()
 	client := clientWith(t, func(c *quorus.Config) { c.Endpoints, c.Namespace = []string{listener.Addr().String()}, "shop" })
-	if _, err := client.Apply(t.Context(), nil); !strings.Contains(fmt.Sprint(err), "metadata.namespace") {
-		t.Errorf("got %v", err)
-	}
 	var output string
 	if err := client.Run("hidden").Result(t.Context(), &output); !errors.Is(err, quorus.ErrPermissionDenied) {
 		t.Errorf("got %q, %v", output, err)

@@ -25,6 +25,8 @@ type script struct {
 	quorusv1.WorkerService_WorkServer
 	t   testing.TB
 	end chan error
+	// unread has the rest of a batch.
+	unread []*quorusv1.WorkRequest
 }
 
 func (n scriptedNode) Work(stream quorusv1.WorkerService_WorkServer) error {
@@ -38,11 +40,11 @@ func (n scriptedNode) Work(stream quorusv1.WorkerService_WorkServer) error {
 	}
 }
 
-func (n scriptedNode) accept(t testing.TB, batches bool) (*script, *quorusv1.RegisterWorker) {
+func (n scriptedNode) accept(t testing.TB) (*script, *quorusv1.RegisterWorker) {
 	s := <-n.streams
 	s.t = t
 	register := next(s, (*quorusv1.WorkRequest).GetRegister)
-	registered := &quorusv1.WorkerRegistered{LeaseMs: 3_600_000, HeartbeatIntervalMs: 600_000, Batches: batches}
+	registered := &quorusv1.WorkerRegistered{LeaseMs: 3_600_000, HeartbeatIntervalMs: 600_000, Batches: true}
 	ok(t, s.Send(&quorusv1.WorkResponse{Message: &quorusv1.WorkResponse_Registered{Registered: registered}}))
 	return s, register
 }
@@ -55,8 +57,15 @@ func (s *script) sendTask(lease string) {
 // next returns the next message, which must be of this kind.
 func next[T any](s *script, kind func(*quorusv1.WorkRequest) *T) *T {
 	s.t.Helper()
-	request, err := s.Recv()
-	if ok(s.t, err); kind(request) == nil {
+	if len(s.unread) == 0 {
+		message, err := s.Recv()
+		ok(s.t, err)
+		if s.unread = message.GetBatch().GetRequests(); s.unread == nil {
+			s.unread = append(s.unread, message)
+		}
+	}
+	request := s.unread[0]
+	if s.unread = s.unread[1:]; kind(request) == nil {
 		s.t.Fatalf("got %v", request)
 	}
 	return kind(request)
@@ -82,11 +91,11 @@ func TestAFunctionWithoutALeaseKeepsItsSlotAndReportsNothing(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- worker.Run(t.Context()) }()
 
-	first, _ := node.accept(t, false)
+	first, _ := node.accept(t)
 	first.sendTask("a")
 	ctx := <-began
 	first.end <- status.Error(codes.Unavailable, "gone")
-	second, register := node.accept(t, false)
+	second, register := node.accept(t)
 	if register.Session != 2 || len(register.Held) != 1 {
 		t.Errorf("got %v", register)
 	}
@@ -126,7 +135,7 @@ func BenchmarkWorker(b *testing.B) {
 	worker, err := quorus.NewWorker(config, quorus.NewTask("bench", func(_ context.Context, v quorus.Value) (quorus.Value, error) { return v, nil }))
 	ok(b, err)
 	go worker.Run(b.Context())
-	s, _ := node.accept(b, true)
+	s, _ := node.accept(b)
 	var batch []*quorusv1.WorkResponse
 	flush := func() {
 		ok(b, s.Send(&quorusv1.WorkResponse{Message: &quorusv1.WorkResponse_Batch{Batch: &quorusv1.WorkResponseBatch{Responses: batch}}}))

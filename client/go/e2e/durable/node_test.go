@@ -41,6 +41,7 @@ func TestOnANode(t *testing.T) {
 		"a result that is too large fails the task for good":    refusesLargeResults,
 		"a running step is recorded and undone after a cancel":  undoesRunningSteps,
 		"no start changes the runs of other callers":            keepsVersions,
+		"steps in a checkpoint go on in the journal":            readsCheckpoints,
 		"a replay finds code that does not fit":                 replaysJournals,
 		"callers get their replies, which are encrypted":        answersCallers,
 	} {
@@ -48,6 +49,24 @@ func TestOnANode(t *testing.T) {
 			t.Parallel()
 			test(t, cluster)
 		})
+	}
+}
+
+func readsCheckpoints(t *testing.T, cluster *quorustest.Cluster) {
+	const stored = `{"quorus.steps": [{"name": "a", "result": "old"}, {"name": "b"}, {"name": "c", "result": "old"}]}`
+	task := quorus.NewTask("checkpointed", func(ctx context.Context, _ any) (results []string, err error) {
+		if quorus.Info(ctx).Attempt == 1 {
+			return nil, errors.Join(quorus.Checkpoint(ctx, quorus.Value{Data: []byte(stored)}), quorus.ErrReleased)
+		}
+		for _, name := range []string{"a", "b", "c", "d"} {
+			results = append(results, must(quorus.Step(ctx, name, constant(fmt.Sprint(quorus.Info(ctx).Attempt)))))
+		}
+		return results, quorus.Sleep(ctx, 0)
+	})
+	cluster.Worker(t, task)
+	results, err := must(task.Start(t.Context(), cluster.Client(t), nil)).Result(t.Context())
+	if strings.Join(results, " ") != "old 2 old 2" {
+		t.Errorf("got %q, %v", results, err)
 	}
 }
 

@@ -1,11 +1,11 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"maps"
@@ -53,13 +53,9 @@ func (l *ledger) write(ctx context.Context, event string, fields map[string]any)
 	return l.file.Sync()
 }
 
-// digest relies on encoding/json, which sorts the keys of maps.
 func digest(value any) string {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	encoder.Encode(value)
-	return fmt.Sprintf("%x", sha256.Sum256(bytes.TrimSpace(text.Bytes())))
+	text, _ := jsonv2.Marshal(value, jsonv2.Deterministic(true))
+	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
 
 type plan struct {

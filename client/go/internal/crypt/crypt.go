@@ -63,7 +63,7 @@ type Keys struct {
 // Parse reads a line ID:KEY for each key. The field "." is the whole value. Errors repeat nothing of the text.
 func Parse(text string, fields []string) (*Keys, error) {
 	k := &Keys{byID: map[string]key{}}
-	for i, line := range strings.Split(text, "\n") {
+	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
 		if err := k.add(strings.TrimSpace(line)); err != nil {
 			return nil, fmt.Errorf("the encryption keys can't be used: line %d: %w", i+1, err)
 		}

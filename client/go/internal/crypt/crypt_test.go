@@ -9,14 +9,13 @@ import (
 	"testing"
 
 	"quorus.invalid/go/internal/payload"
-	"quorus.invalid/go/internal/textfile"
 	"quorus.invalid/go/internal/vectors"
 	"quorus.invalid/go/quorusv1"
 )
 
 func parse(t *testing.T, text string, fields ...string) *Keys {
 	t.Helper()
-	keys, err := Parse(textfile.Decode([]byte(text)), fields)
+	keys, err := Parse(text, fields)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -390,7 +390,7 @@ func (j *Journal) postpone(c *call) Result {
 }
 
 func (j *Journal) recordPending(branch *Branch) {
-	if !j.config.HasJournal || j.returned || j.refusal() != nil {
+	if j.returned || j.refusal() != nil {
 		return
 	}
 	for _, p := range branch.pending {

@@ -21,9 +21,6 @@ import (
 	"quorus.invalid/go/quorusv1"
 )
 
-// Format is that of a cluster which has several waits, patches, rounds and repairable functions.
-const Format = 6
-
 // branchPatience is how long branches are kept in the recorded order while one of them makes no call.
 const branchPatience = 100 * time.Millisecond
 
@@ -47,10 +44,6 @@ type Config struct {
 	Entries []*Entry
 	// Older has the steps in the task's checkpoint.
 	Older []OlderStep
-	// HasJournal is false in a cluster that has only checkpoints.
-	HasJournal bool
-	// SeveralWaits is true in a cluster of format 6.
-	SeveralWaits bool
 	// Repairable and TidiesUp are set in all entries.
 	Repairable, TidiesUp bool
 	// OnlyReplay suspends the function in place of the first call that has no entry.
@@ -59,8 +52,6 @@ type Config struct {
 	Poller *Poller
 	// Append returns when the entries are acknowledged. It is not called again before.
 	Append func(offset int, entries []*Entry) error
-	// Store is used in place of Append if HasJournal is false.
-	Store func([]OlderStep) error
 	// Failure describes the error of a step.
 	Failure func(error) *quorusv1.Failure
 	Now     func() time.Time
@@ -141,7 +132,6 @@ type Journal struct {
 	inStep   map[goroutineID]string
 	refusals map[goroutineID]int
 	replay   replay
-	older    []OlderStep
 
 	entries []*Entry
 	acked   int
@@ -198,7 +188,6 @@ func New(config Config) *Journal {
 		left:     make(chan struct{}),
 		branches: map[goroutineID]*Branch{},
 		replay:   replay,
-		older:    append([]OlderStep(nil), config.Older...),
 		entries:  config.Entries[:count:count],
 		acked:    count,
 	}
@@ -250,7 +239,7 @@ func (j *Journal) Fail(mistake error) error {
 func (j *Journal) Used() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.calls+len(j.entries)+len(j.older) > 0
+	return j.calls+len(j.entries)+len(j.config.Older) > 0
 }
 
 // Replaying reports whether the caller repeats code that an earlier attempt has run. A step never does.
@@ -413,15 +402,10 @@ func (j *Journal) record() {
 		return
 	}
 	entries := j.entries[offset:length:length]
-	send := func() error { return j.config.Append(offset, entries) }
-	if !j.config.HasJournal {
-		steps := j.olderWith(entries)
-		send = func() error { return j.config.Store(steps) }
-	}
 	j.appending = true
 	j.goroutines.known++
 	go func() {
-		err := send()
+		err := j.config.Append(offset, entries)
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		j.appending = false

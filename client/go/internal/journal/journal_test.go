@@ -22,7 +22,7 @@ const (
 
 func testConfig(entries []*Entry) Config {
 	return Config{
-		Entries: slices.Clone(entries), HasJournal: true, Now: time.Now, Log: func(string) {},
+		Entries: slices.Clone(entries), Now: time.Now, Log: func(string) {},
 		Failure: func(err error) *quorusv1.Failure { return &quorusv1.Failure{Message: err.Error()} },
 		Ended:   errors.New("ended"), Patience: 10 * time.Second, Settle: 20 * time.Millisecond,
 	}
@@ -155,12 +155,6 @@ func TestSuspension(t *testing.T) {
 			return k.wait(ctx)
 		}), "suspended", "plain", "branch", "wait")
 	})
-	scenario(t, "is refused for two waits", func(k *task) {
-		k.expect(k.attempt(func(ctx context.Context) error {
-			k.Go(ctx, "other", func(ctx context.Context) (any, error) { return nil, k.wait(ctx) })
-			return k.wait(ctx)
-		}), "one wait at a time")
-	})
 	scenario(t, "does not count a cancelled wait", func(k *task) {
 		function := func(ctx context.Context) error {
 			inner, cancel := context.WithCancel(ctx)
@@ -288,36 +282,29 @@ func TestFailuresAndEnds(t *testing.T) {
 	})
 }
 
-func TestOlderCluster(t *testing.T) {
-	scenario(t, "steps are kept in the checkpoint, and waits are refused", func(k *task) {
-		var checkpoint []byte
-		k.change = func(c *Config) {
-			c.HasJournal = false
-			c.Older, _ = ParseOlder(checkpoint)
-			c.Store = func(steps []OlderStep) (err error) { checkpoint, err = EncodeOlder(steps); return err }
-		}
-		calls := 0
+func TestStepsInACheckpoint(t *testing.T) {
+	scenario(t, "keep their results, and the others go to the journal", func(k *task) {
+		checkpoint := `{"quorus.steps":[{"name":"a"},{"name":"b","result":1}]}`
+		k.change = func(c *Config) { c.Older, _ = ParseOlder([]byte(checkpoint)) }
+		var calls []string
 		function := func(ctx context.Context) error {
-			_ = k.do(ctx, "a", func() error { return errors.New("broken") })
-			_ = k.do(ctx, "b", func() error { calls++; return nil })
+			for _, name := range []string{"a", "b", "c"} {
+				_ = k.do(ctx, name, func() error { calls = append(calls, name); return nil })
+			}
 			return k.wait(ctx)
 		}
-		k.expect(k.attempt(function), "format 5")
-		k.expect(k.attempt(function), "format 5")
-		k.expect(k.attempt(k.steps("a", "c")), "StepOrderChanged")
-		if want := `{"quorus.steps":[{"name":"a","result":1},{"name":"b","result":1}]}`; string(checkpoint) != want || calls != 1 {
-			k.Errorf("got %s after %d calls", checkpoint, calls)
+		k.expect(k.attempt(k.steps("other")), "StepOrderChanged")
+		k.expect(k.attempt(function), "suspended", "a", "c", "wait")
+		k.expect(k.attempt(function), "ok", "a", "c", "wait")
+		k.expect(k.attempt(k.steps("a", "other")), "StepOrderChanged", "a", "c", "wait")
+		if !slices.Equal(calls, []string{"a", "c"}) {
+			k.Errorf("called %q", calls)
 		}
-		k.change = func(c *Config) { c.Older, _ = ParseOlder(checkpoint) }
-		k.expect(k.attempt(function), "suspended", "wait")
-		k.expect(k.attempt(function), "ok", "wait")
 	})
 }
 
 func TestBegins(t *testing.T) {
-	several := func(c *Config) { c.SeveralWaits = true }
 	scenario(t, "a retry starts an open child again, before the recorded calls", func(k *task) {
-		k.change = several
 		function := func(ctx context.Context) error {
 			_, _, _ = k.StartChild(ctx, Request{Kind: waitKind, Name: "child", Wait: &quorusv1.TaskSuspended{Child: "c"}})
 			return k.steps("a")(ctx)
@@ -329,7 +316,6 @@ func TestBegins(t *testing.T) {
 		k.expect(k.attempt(k.steps("a")), "StepOrderChanged", "child", "a", "retry", "child")
 	})
 	scenario(t, "code that does not fit cancels no child", func(k *task) {
-		k.change = several
 		function := func(cancels bool, name string) func(context.Context) error {
 			return func(ctx context.Context) error {
 				if child, _, _ := k.StartChild(ctx, Request{Kind: waitKind, Name: "child", Wait: &quorusv1.TaskSuspended{Child: "c"}}); cancels {

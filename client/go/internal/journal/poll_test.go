@@ -15,7 +15,7 @@ func (k *task) polled(arrives func() bool) (polls *int) {
 	polls = new(int)
 	k.change = func(c *Config) {
 		answers := make(chan *quorusv1.JournalAnswer, 1)
-		c.SeveralWaits, c.Poller = true, &Poller{Answers: answers, Decrypt: func(e []*Entry) ([]*Entry, error) { return e, nil }}
+		c.Poller = &Poller{Answers: answers, Decrypt: func(e []*Entry) ([]*Entry, error) { return e, nil }}
 		c.Poller.Send = func(_ context.Context, poll *quorusv1.JournalAppend) error {
 			*polls++
 			for _, wait := range poll.Poll.Waits {

@@ -72,7 +72,7 @@ type world struct {
 	problems []string
 	// slots limits the steps that run side by side, if it is not nil.
 	slots chan struct{}
-	// several is true for a cluster of format 6. In that, the code gains a patch at this index when it crashes.
+	// several is true if several waits may be open. Then the code gains a patch at this index when it crashes.
 	several    bool
 	patchAt    int
 	isDeployed bool
@@ -254,7 +254,7 @@ func (w *world) checkJournal() {
 func (w *world) mistakeOf(nodes []node, onlyReplay bool) *Mistake {
 	other := &world{random: w.random, journal: slices.Clone(w.journal), patchAt: w.patchAt, isDeployed: w.isDeployed}
 	config := testConfig(w.journal)
-	config.SeveralWaits, config.OnlyReplay, config.Append = true, onlyReplay, func(int, []*Entry) error { return nil }
+	config.OnlyReplay, config.Append = onlyReplay, func(int, []*Entry) error { return nil }
 	j := New(config)
 	ending := j.Run(context.Background(), func(ctx context.Context) (any, error) { return other.play(ctx, j, nodes, "", false) })
 	time.Sleep(10 * time.Millisecond)
@@ -321,7 +321,6 @@ func (w *world) run(nodes []node) {
 	for attempt := range 200 {
 		ctx, crash := context.WithCancel(context.Background())
 		config := testConfig(w.journal)
-		config.SeveralWaits = w.several
 		config.Append = func(offset int, entries []*Entry) error {
 			w.pause()
 			kept := w.intN(len(entries) + 1)

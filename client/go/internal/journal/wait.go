@@ -21,7 +21,7 @@ func (j *Journal) await(c *call) (Result, error) {
 	j.running--
 	// A child run need not wait for the steps of other goroutines.
 	hasCompany := j.live > 1 || !c.own || j.running > 0 || len(j.children) > 0
-	if c.wait.Child != "" && c.entry.Begin == 0 && j.config.SeveralWaits && hasCompany {
+	if c.wait.Child != "" && c.entry.Begin == 0 && hasCompany {
 		if mistake := j.startChild(c); mistake != nil {
 			return Result{}, j.reject(c, mistake)
 		}
@@ -141,11 +141,6 @@ func (j *Journal) suspend() {
 			// Its goroutine is about to withdraw it.
 			return
 		}
-	}
-	if len(j.waits) > 1 && !j.config.SeveralWaits {
-		const remedy = "Upgrade all nodes, or use ReceiveTimeout with several names"
-		j.fail(Invalid("`%s` begins while `%s` is open, but before format 6 a function has one wait at a time. %s", j.waits[1].entry.Name, j.waits[0].entry.Name, remedy))
-		return
 	}
 	if len(j.waits) > waitsMax {
 		j.fail(Invalid("%d waits are open, more than %d. Start fewer branches at a time", len(j.waits), waitsMax))

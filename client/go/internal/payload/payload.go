@@ -5,6 +5,8 @@ package payload
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -75,6 +77,9 @@ func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))
 }
 
+// options are those of encoding/json. The defaults of v2 would change results that journals have, such as nil slices.
+var options = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
+
 // Encode returns the payload of a value. The payload shares no memory with it.
 func Encode(value any) (*quorusv1.Payload, error) {
 	switch v := value.(type) {
@@ -104,13 +109,10 @@ func Encode(value any) (*quorusv1.Payload, error) {
 	// encoding/json calls methods with a pointer receiver only if it can take the address.
 	pointer := reflect.New(kind)
 	pointer.Elem().Set(reflect.ValueOf(value))
-	var buffer bytes.Buffer
-	encoder := json.NewEncoder(&buffer)
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(pointer.Interface()); err != nil {
+	text, err := jsonv2.Marshal(pointer.Interface(), options)
+	if err != nil {
 		return nil, invalid("%w", err)
 	}
-	text := bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
 	if !utf8.Valid(text) {
 		return nil, errNotUTF8
 	}
@@ -119,8 +121,8 @@ func Encode(value any) (*quorusv1.Payload, error) {
 	}
 	hasLongNumber := hasDigits(text, 19)
 	var seen findings
-	// encoding/json replaces bytes that are not UTF-8. With GOEXPERIMENT=nojsonv2, it escapes the replacement.
-	isReplaced := bytes.Contains(text, []byte("\ufffd")) || bytes.Contains(text, []byte(`\ufffd`))
+	// encoding/json replaces bytes that are not UTF-8.
+	isReplaced := bytes.Contains(text, []byte("\ufffd"))
 	if facts.hasInterface || hasLongNumber || isReplaced {
 		if err := seen.inspect(pointer.Elem()); err != nil {
 			return nil, err
@@ -139,18 +141,13 @@ func isTooDeep(text []byte) bool {
 	if bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) <= maxDepth {
 		return false
 	}
-	depth := 0
-	for _, c := range ReplaceScalars(text, func([]byte) []byte { return nil }) {
-		switch c {
-		case '[', '{':
-			if depth++; depth > maxDepth {
-				return true
-			}
-		case ']', '}':
-			depth--
+	decoder := jsontext.NewDecoder(bytes.NewReader(text), options)
+	for decoder.StackDepth() <= maxDepth {
+		if _, err := decoder.ReadToken(); err != nil {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 // withShortIntegers refuses integers beyond 64 bits, as nodes do. encoding/json also writes floats below 1e21

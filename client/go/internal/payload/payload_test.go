@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"net/netip"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 )
@@ -87,6 +88,35 @@ func TestALargeFloatDoesNotLookLikeAnInteger(t *testing.T) {
 	encoded, err := Encode([]any{1e20, "100000000000000000000", uint64(1e19)})
 	if want := `[1e+20,"100000000000000000000",10000000000000000000]`; err != nil || string(encoded.Data) != want {
 		t.Errorf("got %v, %v", encoded, err)
+	}
+}
+
+// Journals keep these bytes, and the fingerprints of calls depend on them.
+func TestTheJSONOfAValueNeverChanges(t *testing.T) {
+	encoded, err := Encode(struct {
+		List  []int
+		Map   map[string]int
+		Zero  int `json:",omitempty"`
+		Time  time.Duration
+		Array [1]byte
+		Text  string
+		Raw   json.RawMessage
+	}{Map: map[string]int{"b": 1, "a": 2}, Time: time.Second, Text: "<\u2028", Raw: []byte(`{"a": "\ud83d", "a": "\u00e9"}`)})
+	want := `{"List":null,"Map":{"a":2,"b":1},"Time":1000000000,"Array":[0],"Text":"<\u2028","Raw":{"a":"\ud83d","a":"\u00e9"}}`
+	if err != nil || string(encoded.Data) != want {
+		t.Errorf("got %v, %v", encoded, err)
+	}
+	if got := Escape("\"\\\n\x1f\x7f<\u2028\xff"); got != `\"\\\n\u001f`+"\x7f<\u2028\ufffd" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestAValueIsAsDeepAsNodesAllow(t *testing.T) {
+	for depth, want := range map[int]error{maxDepth: nil, maxDepth + 1: ErrInvalid} {
+		text := `["[[",` + strings.Repeat("[", depth-1) + strings.Repeat("]", depth)
+		if _, err := Encode(json.RawMessage(text)); !errors.Is(err, want) {
+			t.Errorf("%d levels: got %v", depth, err)
+		}
 	}
 }
 

@@ -2,7 +2,7 @@ package payload
 
 import (
 	"encoding/json"
-	"fmt"
+	"encoding/json/jsontext"
 	"strings"
 	"unicode/utf8"
 )
@@ -45,23 +45,17 @@ func Unquote(token []byte) string {
 	return text
 }
 
-// Quote returns a JSON string.
-func Quote(text string) []byte { return []byte(`"` + Escape(text) + `"`) }
+// Quote returns a JSON string, with only the escapes that JSON demands.
+func Quote(text string) []byte {
+	// The error only says that bytes which are not UTF-8 were replaced.
+	quoted, _ := jsontext.AppendQuote(nil, text)
+	return quoted
+}
 
-// Escape returns the inside of a JSON string, with only the escapes that JSON demands.
+// Escape returns the inside of that string.
 func Escape(text string) string {
-	var result strings.Builder
-	for _, r := range text {
-		if i := strings.IndexRune("\"\\\b\f\n\r\t", r); i >= 0 {
-			result.WriteByte('\\')
-			result.WriteByte(`"\bfnrt`[i])
-		} else if r < ' ' {
-			fmt.Fprintf(&result, `\u%04x`, r)
-		} else {
-			result.WriteRune(r)
-		}
-	}
-	return result.String()
+	quoted := Quote(text)
+	return string(quoted[1 : len(quoted)-1])
 }
 
 // Cut makes a text valid UTF-8 of at most maxBytes. If it was longer, it then ends with a mark.

@@ -1,6 +1,7 @@
 package secret
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,12 +11,14 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/internal/steplog"
+	"quorus.invalid/go/internal/textfile"
 	"quorus.invalid/go/internal/vectors"
 	"quorus.invalid/go/quorusv1"
 )
@@ -57,6 +60,36 @@ func TestTheFormsOfGoProgramsAreMasked(t *testing.T) {
 		logger.Info(fmt.Sprintf("%q %v", value, []byte(value)), "path", url.PathEscape(value), "user", url.UserPassword("u", value))
 		logger.With("a", value).WithGroup("g").Warn(value, "b", []byte(value), "c", fmt.Errorf("bad %q", value),
 			slog.Group("d", "e", struct{ F string }{value}, "f", errors.New(value)))
+	}
+}
+
+func TestTextVectors(t *testing.T) {
+	var file struct {
+		Read, Refused []struct{ Name, Hex, Text, Secret string }
+	}
+	vectors.Load(t, "text.json", &file)
+	store := &Store{Folder: t.TempDir()}
+	path := filepath.Join(store.Folder, "db")
+	write := func(digits string) {
+		data, err := hex.DecodeString(digits)
+		if err := errors.Join(err, os.WriteFile(path, data, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, v := range file.Read {
+		write(v.Hex)
+		text, _ := textfile.Read(path)
+		values, err := store.Resolve(t.Context(), []string{"db"}, nil)
+		if text != v.Text || values["db"] != v.Secret {
+			t.Errorf("%s: got %q and %q, %v", v.Name, text, values, err)
+		}
+	}
+	refusal := regexp.MustCompile(regexp.QuoteMeta(path) + " (is not valid UTF-|has NUL).*; save it as UTF-8$")
+	for _, v := range file.Refused {
+		write(v.Hex)
+		if _, err := store.Resolve(t.Context(), []string{"db"}, nil); !refusal.MatchString(fmt.Sprint(err)) {
+			t.Errorf("%s: got %v", v.Name, err)
+		}
 	}
 }
 

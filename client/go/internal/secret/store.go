@@ -49,7 +49,7 @@ func (s *Store) Resolve(ctx context.Context, names []string, places []*quorusv1.
 		}
 		value, err := s.find(ctx, name, place)
 		if err == nil && !utf8.ValidString(value) {
-			err = errors.New("it is not text in UTF-8; save it as such")
+			err = errors.New("it is not text in UTF-8")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("secret `%s` is not available here: %w", name, err)
@@ -117,12 +117,12 @@ func (s *Store) readFile(name, instead string) (string, error) {
 	case info.Size() > maxFileBytes:
 		return "", fmt.Errorf("%s has more than %d bytes", path, maxFileBytes)
 	}
-	data, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return "", err
 	}
 	// Editors and echo add a line break.
-	value, hasBreak := strings.CutSuffix(textfile.Decode(data), "\n")
+	value, hasBreak := strings.CutSuffix(text, "\n")
 	if hasBreak {
 		value = strings.TrimSuffix(value, "\r")
 	}

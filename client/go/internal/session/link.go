@@ -34,7 +34,7 @@ type link struct {
 	helpers sync.WaitGroup
 
 	outbox                          []*quorusv1.WorkRequest
-	registered, batches, closing    bool
+	registered, closing             bool
 	openedAt, registeredAt, heardAt time.Duration
 	aliveInterval                   time.Duration
 	// Looks are counted, not time. So a worker that did not run itself reads its stream before it blames the node.
@@ -175,12 +175,13 @@ func (s *session) write(l *link, stream *conn.Stream) {
 			return
 		}
 		s.mu.Lock()
-		requests, batches, closing := l.outbox, l.batches, l.closing
+		requests, registered, closing := l.outbox, l.registered, l.closing
 		l.outbox = nil
 		s.mu.Unlock()
 		for len(requests) > 0 {
 			message, count := requests[0], 1
-			if batches {
+			// The registration must come alone.
+			if registered {
 				count = batchLength(requests)
 			}
 			if count > 1 {
@@ -260,7 +261,7 @@ func (s *session) noteAnswer() {
 
 func (s *session) onRegistered(now time.Duration, m *quorusv1.WorkerRegistered) {
 	l := s.link
-	l.registered, l.registeredAt, l.batches, l.aliveInterval = true, now, m.Batches, milliseconds(m.AliveIntervalMs)
+	l.registered, l.registeredAt, l.aliveInterval = true, now, milliseconds(m.AliveIntervalMs)
 	// A node accepts workers also while it can't answer heartbeats.
 	level := slog.LevelInfo
 	if s.told[silence] {

@@ -1,37 +1,46 @@
-// Package textfile reads files with keys, certificates and secrets. Some editors and shells write these as UTF-16.
+// Package textfile reads the text files that people hand to a program. A file is UTF-8, or has a byte-order mark.
 package textfile
 
 import (
+	"bytes"
 	"encoding/binary"
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"unicode/utf16"
+	"unicode/utf8"
 )
 
-// Read returns the text of a file without byte-order marks. Files that were joined have one each.
+// Read returns the text of a file. Its errors name the file, and show no content.
 func Read(path string) (string, error) {
 	data, err := os.ReadFile(path)
-	return strings.ReplaceAll(Decode(data), "\ufeff", ""), err
+	if err != nil {
+		return "", err
+	}
+	text, encoding, isValid := string(data), "UTF-8", utf8.Valid(data)
+	for mark, order := range utf16Marks {
+		if bytes.HasPrefix(data, []byte(mark)) {
+			encoding = "UTF-16"
+			text, isValid = fromUTF16(data, order)
+		}
+	}
+	switch {
+	case !isValid:
+		return "", fmt.Errorf("%s is not valid %s; save it as UTF-8", path, encoding)
+	case strings.Contains(text, "\x00"):
+		return "", fmt.Errorf("%s has NUL characters, as UTF-32 and UTF-16 without a byte-order mark do; save it as UTF-8", path)
+	}
+	// Files that were joined have a mark each.
+	return strings.ReplaceAll(strings.TrimPrefix(text, "\ufeff"), "\n\ufeff", "\n"), nil
 }
 
-// Decode converts UTF-16, and removes the byte-order mark. Other bytes stay as they are.
-func Decode(data []byte) string {
-	var order binary.ByteOrder
-	switch {
-	case len(data) < 2 || len(data)%2 == 1:
-	// Without a mark, the zero byte of the first character tells the order.
-	case data[0] == 0xff && data[1] == 0xfe || data[1] == 0:
-		order = binary.LittleEndian
-	case data[0] == 0xfe && data[1] == 0xff || data[0] == 0:
-		order = binary.BigEndian
-	}
-	text := string(data)
-	if order != nil {
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		text = string(utf16.Decode(units))
-	}
-	return strings.TrimPrefix(text, "\ufeff")
+var utf16Marks = map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian}
+
+func fromUTF16(data []byte, order binary.ByteOrder) (text string, isValid bool) {
+	units := make([]uint16, len(data)/2)
+	count, _ := binary.Decode(data, order, units)
+	runes := utf16.Decode(units)
+	// Decode replaces what is malformed, so that does not come back.
+	return string(runes), count == len(data) && slices.Equal(utf16.Encode(runes), units)
 }
