@@ -26,6 +26,20 @@ while IFS= read -r hit; do
     complain "$hit: todo!, unimplemented! or dbg! is left over"
 done < <(grep -nE '\b(todo|unimplemented|dbg)!' "${sources[@]}" | grep -vE ':[0-9]+:\s*//' | cut -d: -f1,2)
 
+# Old formats of stored data are read, but never served. So only node/state, which applies old records, may ask for a format
+# before the newest. Tests may name them, to write old data.
+newest=$(sed -n 's/.*const NEWEST: Self = Self::V\([0-9]*\);/\1/p' node/state/src/formats/format.rs)
+while IFS= read -r hit; do
+    complain "$hit: asks for a format before $newest, which every node that serves has"
+done < <(printf '%s\0' "${sources[@]}" | grep -zvE '^\./node/state/|/tests[/.]' | xargs -0 awk -v newest="$newest" '
+    FNR == 1 { in_tests = 0 }
+    /^mod tests \{/ { in_tests = 1 }
+    !in_tests && match($0, /(Format::V|format(\(\))? [<>]=? )[0-9]+/) {
+        number = substr($0, RSTART, RLENGTH)
+        gsub(/[^0-9]/, "", number)
+        if (number + 0 < newest + 0) print FILENAME ":" FNR
+    }')
+
 # The root file of each crate and module must begin with a module comment.
 for file in "${sources[@]}"; do
     case $file in

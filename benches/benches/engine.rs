@@ -56,7 +56,6 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         behind: &ApprovalsBehind::new(),
         era: 0,
         restores: 0,
-        format: quorus_engine::FORMAT_NEWEST,
         last_lines: &|_, _| None,
         refuses_child: &|_, _| None,
         is_cost: &|_| false,

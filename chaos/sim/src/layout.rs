@@ -14,8 +14,8 @@ const DEFAULT_SHARDS: u64 = 64;
 /// Draws the numbers of shards and of groups. The scene has a group for each shard so far, and one to three of them.
 pub(super) fn draw(scene: &Scene) -> (u32, u32) {
     let mut dice = Rng::for_purpose(scene.seed, "layout");
-    // The first format has no groups with several shards. Nor have clusters that were made with it, however they grow.
-    let is_old = scene.formats_hidden_for.is_some() || scene.members.is_some();
+    // Clusters that were made before format 4 have no groups with several shards, however they grow.
+    let is_old = scene.members.is_some();
     let has_all_data = scene.nodes == u64::from(REPLICATION);
     let (shards, groups) = match dice.between(1, 100) {
         1..=5 if scene.features.has(Feature::Splits) => (DEFAULT_SHARDS, if has_all_data { 1 } else { scene.nodes }),

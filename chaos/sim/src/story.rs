@@ -50,8 +50,6 @@ pub(super) struct StoryContent {
     pub(super) faults_began: Option<Duration>,
     /// True once the faults are healed.
     pub(super) is_healed: bool,
-    /// True once the newest format of stored data is active.
-    pub(super) has_newest_format: bool,
     /// The shards of each Raft group, as the cluster has recorded them lately.
     pub(super) groups: Vec<Vec<u32>>,
     /// Whether the shards have answered.

@@ -77,7 +77,7 @@ pub struct Mix {
     pub pauses: f64,
     /// Fraction of the tasks that a policy denies. With 0, the workload has no policies.
     pub denied: f64,
-    /// True for workflows with templates, races, carried values and computed timeouts. They need format 5.
+    /// True for workflows with templates, races, carried values and computed timeouts.
     pub newer: bool,
     /// The most [steps](crate::cost::Cost) that a run has on average. With it, no run takes longer than a minute.
     pub mean_steps_max: Option<u64>,

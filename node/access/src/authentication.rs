@@ -188,8 +188,7 @@ impl Access {
 
     async fn by_token(&self, shown: &str) -> Result<Identity, Status> {
         let rules = self.rules();
-        let verified =
-            token::verify(shown, &rules, &self.inner.keys, self.now(), self.inner.system.format()).await.map_err(not_accepted)?;
+        let verified = token::verify(shown, &rules, &self.inner.keys, self.now()).await.map_err(not_accepted)?;
         let issuer = verified.issuer;
         let mut caller = Caller {
             kind: if issuer.spec.programs { CallerKind::Service } else { CallerKind::Person },

@@ -6,10 +6,7 @@ use std::{
 };
 
 use quorus_engine::Timestamp;
-use quorus_node_state::{
-    formats::Format,
-    system::{AccessBook, Entered},
-};
+use quorus_node_state::system::{AccessBook, Entered};
 use quorus_proto::v1::{Access, AccessSpec, TokenIssuer};
 
 use crate::{
@@ -38,7 +35,7 @@ impl IssuerCheck {
     /// # Errors
     /// Why a node would refuse the token.
     pub async fn roles(&self, text: &str, now: Timestamp) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
-        let verified = token::verify(text, &self.0, &Arc::default(), now, Format::NEWEST).await?;
+        let verified = token::verify(text, &self.0, &Arc::default(), now).await?;
         let mut roles = Roles::new();
         verified.issuer.add_roles(&verified.claims, &mut roles);
         Ok(roles)

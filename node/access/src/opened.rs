@@ -204,7 +204,7 @@ mod tests {
             let system = SystemStore::open(disk.clone()).unwrap();
             let access = Access::new(system.clone(), Arc::new(SystemClock), "no-such-folder".into(), trust);
             let mut group = Self { disk, replica: SystemReplica::new(system), access, index: 0 };
-            group.apply(&SystemCommand::RegisterCluster(ClusterInfo { format: Format::V3, ..ClusterInfo::default() }));
+            group.apply(&SystemCommand::RegisterCluster(ClusterInfo { format: Format::NEWEST, ..ClusterInfo::default() }));
             group
         }
 

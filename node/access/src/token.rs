@@ -18,7 +18,6 @@ use jsonwebtoken::{
     jwk::{JwkSet, PublicKeyUse},
 };
 use quorus_engine::Timestamp;
-use quorus_node_state::formats::Format;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -97,9 +96,9 @@ impl<'t> Token<'t> {
     }
 }
 
-/// Verifies a token. `format` is the active format of stored data. The error says what is wrong with the token, without
+/// Verifies a token. The error says what is wrong with the token, without
 /// the content, and what to do.
-pub(super) async fn verify(text: &str, rules: &Rules, keys: &Arc<IssuerKeys>, now: Timestamp, format: Format) -> Result<Verified, String> {
+pub(super) async fn verify(text: &str, rules: &Rules, keys: &Arc<IssuerKeys>, now: Timestamp) -> Result<Verified, String> {
     if text.len() > TOKEN_BYTES_MAX {
         return Err(format!(
             "the token is longer than {TOKEN_BYTES_MAX} bytes: the issuer has to put fewer groups or other claims into it"
@@ -124,7 +123,7 @@ pub(super) async fn verify(text: &str, rules: &Rules, keys: &Arc<IssuerKeys>, no
     if rules.is_revoked(&id) || id::former(&token).iter().any(|former| rules.is_revoked(former)) {
         return Err(format!("this token was revoked: {}", remedy(issuer)));
     }
-    let claims::Read { subject, claims, notes } = claims::read(token.claims, issuer, format)?;
+    let claims::Read { subject, claims, notes } = claims::read(token.claims, issuer)?;
     Ok(Verified { issuer: issuer.clone(), subject, id, claims: Arc::new(claims), notes, expires })
 }
 

@@ -1,10 +1,9 @@
-//! Compresses the older files of this node's audit log. This waits for format 5, because earlier programs would not find them.
+//! Compresses the older files of this node's audit log.
 
 use std::{io, sync::Arc, time::Duration};
 
 use quorus_node_base::tasks::Restartable;
 use quorus_node_service::ServiceContext;
-use quorus_node_state::formats::Format;
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two searches for files to compress.
@@ -19,9 +18,7 @@ pub(crate) fn start(context: Arc<ServiceContext>, plain_bytes: u64, stop: Cancel
         Box::pin(async move {
             loop {
                 tokio::time::sleep(EVERY).await;
-                if context.system.cluster().is_some_and(|cluster| cluster.format >= Format::V5)
-                    && let Err(error) = compress_all(context, *plain_bytes).await
-                {
+                if let Err(error) = compress_all(context, *plain_bytes).await {
                     tracing::warn!(%error, "a file of the audit log can't be compressed; it stays as it is");
                 }
             }

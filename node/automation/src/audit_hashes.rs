@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_node_base::tasks::Restartable;
 use quorus_node_service::ServiceContext;
-use quorus_node_state::{formats::Format, system::SystemCommand};
+use quorus_node_state::system::SystemCommand;
 use quorus_proto::{
     log::AuditHash,
     v1::{self, audit_log_service_client::AuditLogServiceClient},
@@ -40,7 +40,7 @@ pub(crate) fn start(context: Arc<ServiceContext>, stop: CancellationToken) {
 /// Records the hashes of audit logs that have grown. `noted` has the number of the last recorded line of each node.
 async fn note(context: &ServiceContext, noted: &mut BTreeMap<NodeId, u64>) {
     let leads = context.system_group().is_ok_and(|group| group.leadership().borrow().here);
-    let Some(cluster) = context.system.cluster().filter(|cluster| leads && cluster.format >= Format::V3) else {
+    let Some(cluster) = context.system.cluster().filter(|_| leads) else {
         // This node does not lead group 0. Until it does again, other leaders may record newer hashes.
         noted.clear();
         return;

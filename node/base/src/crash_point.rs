@@ -1,6 +1,6 @@
 //! Points in the code where a test can make a node crash, exactly between two steps. There are six more functions
 //! for tests. One stops the replica of group 0 for a while, and one all threads but those of Raft. One hides which formats the node can read, so that it
-//! looks like a program of the first release. One simulates a full disk. One ends background tasks. One makes memtables small.
+//! looks like a program of the release before. One simulates a full disk. One ends background tasks. One makes memtables small.
 //!
 //! Crash points exist only in builds with debug assertions, and only if `QUORUS_CRASH_AT=<point>@<marker file>` is
 //! set. The first node that reaches the point creates the marker file and aborts, as if by `kill -9`. If the marker
@@ -145,18 +145,18 @@ pub fn tasks() -> Tasks {
     tasks
 }
 
-/// True while the file in `QUORUS_KEEP_FORMATS_QUIET` exists. Then the node does not report which
-/// formats it can read, like a program of the first release.
+/// True while the file in `QUORUS_HIDE_NEWEST_FORMAT` exists. Then the node does not report that
+/// it can read the newest format, like a program of the release before.
 #[cfg(debug_assertions)]
-pub fn keeps_formats_quiet() -> bool {
+pub fn hides_newest_format() -> bool {
     static FILE: std::sync::LazyLock<Option<std::ffi::OsString>> =
-        std::sync::LazyLock::new(|| std::env::var_os("QUORUS_KEEP_FORMATS_QUIET"));
+        std::sync::LazyLock::new(|| std::env::var_os("QUORUS_HIDE_NEWEST_FORMAT"));
     FILE.as_ref().is_some_and(|file| std::path::Path::new(file).exists())
 }
 
-/// Always false, because the formats can be hidden only in test builds.
+/// Always false, because the format can be hidden only in test builds.
 #[cfg(not(debug_assertions))]
-pub fn keeps_formats_quiet() -> bool {
+pub fn hides_newest_format() -> bool {
     false
 }
 

@@ -35,8 +35,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// After this many rounds, a log line names the missing nodes. It is repeated after as many rounds.
 const MENTION_EVERY: u32 = 50;
-/// The default number of shards if a founder is too old for groups with several shards.
-const SHARDS_AS_GROUPS: u32 = 16;
 
 /// Why a node can't create or join a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +55,12 @@ pub enum BootstrapError {
         expected: usize,
         /// The number of peers in the configuration.
         named: usize,
+    },
+    /// Another node reads no format in which this one serves.
+    #[error("node {node} runs a quorusd that is too old to make a cluster with this one: start the same version on all nodes")]
+    TooOld {
+        /// The id of the other node.
+        node: u64,
     },
     /// Another node belongs to a cluster already, but this data folder is new.
     #[error(
@@ -85,7 +89,7 @@ pub struct BootstrapPeers {
 /// Probes the other nodes of a new cluster until all of them have answered.
 ///
 /// # Errors
-/// If the configuration does not ask for a new cluster, or a node belongs to another one.
+/// If the configuration does not ask for a new cluster, or a node belongs to another one or is too old.
 pub async fn find_bootstrap_peers(
     identity: &Identity,
     own_formats: Vec<u32>,
@@ -126,6 +130,9 @@ pub async fn find_bootstrap_peers(
         }
         tokio::time::sleep(ASK_AGAIN).await;
     }
+    if let Some((node, _)) = formats.iter().find(|(_, reads)| !reads.contains(&Format::OLDEST_SERVED.number())) {
+        return Err(BootstrapError::TooOld { node: *node });
+    }
     let cluster_id = cluster_id(&incarnations);
     match clusters.into_iter().find(|(_, other)| *other != cluster_id) {
         Some((node, cluster_id)) => Err(BootstrapError::Foreign { node, cluster_id }),
@@ -159,7 +166,7 @@ pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u
         nodes,
         shard_count: shards,
         replication_factor: u32::try_from(replication).unwrap_or(u32::MAX),
-        format: Format::V1,
+        format: Format::NEWEST,
         ..ClusterInfo::default()
     }
 }
@@ -215,25 +222,20 @@ pub async fn register(
                 let nodes: BTreeMap<u64, NodeInfo> = incarnations.into_iter().map(info).collect();
                 let founders = nodes.len().max(config.nodes);
                 let awaits = nodes.len() < founders;
-                let shards = if format >= Format::V4 || config.shards_are_given { config.shards } else { SHARDS_AS_GROUPS };
                 let mut cluster = ClusterInfo {
                     allow_unverified_approvals: config.allow_unverified_approvals,
                     format,
-                    ..first_cluster(cluster_id, nodes, shards, config.replication_factor)
+                    ..first_cluster(cluster_id, nodes, config.shards, config.replication_factor)
                 };
-                if format >= Format::V3 {
-                    cluster.trust = TrustInfo::of_founders(bootstrap.trust, cluster.nodes.keys().copied());
-                    cluster.replication_factor = replicas_wanted(u32::try_from(config.replication_factor).unwrap_or(u32::MAX), founders);
-                    cluster.children_inherit_labels = format >= Format::V5;
-                    cluster.strict_rules = format >= Format::V5 && cluster.trust.security == quorus_node_base::trust::Security::Secure;
-                    if format >= Format::V4 {
-                        let groups = config.groups.max(groups_needed(founders, cluster.replication_factor));
-                        place_in_groups(&mut cluster, groups, config.replication_factor);
-                    }
-                    if awaits {
-                        cluster.nodes_awaited = u32::try_from(founders).unwrap_or(u32::MAX);
-                        cluster.placements.clear();
-                    }
+                cluster.trust = TrustInfo::of_founders(bootstrap.trust, cluster.nodes.keys().copied());
+                cluster.replication_factor = replicas_wanted(u32::try_from(config.replication_factor).unwrap_or(u32::MAX), founders);
+                cluster.children_inherit_labels = true;
+                cluster.strict_rules = cluster.trust.security == quorus_node_base::trust::Security::Secure;
+                let groups = config.groups.max(groups_needed(founders, cluster.replication_factor));
+                place_in_groups(&mut cluster, groups, config.replication_factor);
+                if awaits {
+                    cluster.nodes_awaited = u32::try_from(founders).unwrap_or(u32::MAX);
+                    cluster.placements.clear();
                 }
                 proposal = Some(cluster);
             }

@@ -1,5 +1,5 @@
 //! Activates the next format of stored data: by request, or automatically once every node has been
-//! able to read it for long enough.
+//! able to read it for long enough. A format that is not served is left as soon as all nodes are new.
 
 mod progress;
 
@@ -55,7 +55,7 @@ impl Finalizer {
 
     /// The time until the next format is activated automatically. `None` while a node prevents it.
     pub fn activates_in(&self, progress: &Progress) -> Option<Duration> {
-        progress.possible().map(|_| self.inner.after.saturating_sub(progress.settled_for))
+        progress.activates_in(self.inner.after)
     }
 
     /// Activates a format. Returns false if it was already active.
@@ -90,7 +90,7 @@ impl Finalizer {
             return;
         }
         let progress = self.progress(&cluster);
-        let Some(next) = progress.possible().filter(|_| progress.settled_for >= self.inner.after) else { return };
+        let Some(next) = progress.possible().filter(|_| self.activates_in(&progress) == Some(Duration::ZERO)) else { return };
         match self.activate(next).await {
             Ok(_) => tracing::info!(format = next.number(), "activated the format, because every node can read it"),
             Err(status) => tracing::debug!(%status, "the next format is not activated yet"),

@@ -92,7 +92,7 @@ pub struct Seen {
     pub data: DataCondition,
     /// The release of the time zone database that the node uses.
     pub time_zone_data: String,
-    /// The boot id of the node's process; 0 if an old version does not report it.
+    /// The boot id of the node's process.
     pub boot_id: u128,
     /// How many workers are connected to the node.
     pub workers: u32,
@@ -102,9 +102,9 @@ pub struct Seen {
     pub disk: DiskCondition,
     /// The kinds of background tasks that keep failing on the node.
     pub failing_tasks: Vec<String>,
-    /// The last change of group 0 that the node has applied; 0 if an old version does not report it.
+    /// The last change of group 0 that the node has applied.
     pub revision: u64,
-    /// What the node has heard of the others. `None` if an old version does not report it.
+    /// What the node has heard of the others. `None` while it starts.
     pub report: Option<Report>,
 }
 

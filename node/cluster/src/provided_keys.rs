@@ -14,10 +14,7 @@ use quorus_node_base::{
     tasks::Restartable,
     trust::{Credentials, ProvidedKey},
 };
-use quorus_node_state::{
-    formats::Format,
-    system::{AccessBook, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore, key_entry},
-};
+use quorus_node_state::system::{AccessBook, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore, key_entry};
 use quorus_proto::log::{AccessEntry, ApiKey, ChangeAccess, Principal, access_entry::Entry};
 use quorus_raft::Host;
 use tokio_util::sync::CancellationToken;
@@ -77,7 +74,7 @@ impl ProvidedKeys {
     async fn keep_one(&self, provided: &ProvidedKey) -> Result<(), String> {
         let leads = self.host.group(SYSTEM_GROUP).is_some_and(|group| group.leadership().borrow().here);
         let wanted = || to_store(provided, &self.system.access(), leads, self.clock.now());
-        if self.system.format() < Format::V3 || wanted()?.is_none() {
+        if wanted()?.is_none() {
             return Ok(());
         }
         // Another node may have added or revoked the key a moment ago.

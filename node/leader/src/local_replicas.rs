@@ -45,7 +45,7 @@ pub struct LocalReplicas {
     pub disk: Arc<dyn Disk>,
     /// Wakes watch streams when their runs have new events.
     pub changes: Changes,
-    /// The record of the cluster, and the active format of stored data.
+    /// The record of the cluster.
     pub system: SystemStore,
     /// Cancelled when a new replica can't be opened before the next start of this node, which removes a damaged file.
     pub needs_restart: CancellationToken,
@@ -131,8 +131,7 @@ impl LocalReplicas {
         let voters = placement.replicas.iter().filter(|(_, info)| !info.learner);
         let members: BTreeMap<u64, u64> = voters.map(|(replica, info)| (*replica, info.node)).collect();
         let is_only_voter = members.keys().eq([&replica]);
-        let system = self.system.clone();
-        let machine = ShardReplica::new(self.disk.clone(), shard, Box::new(self.changes.clone())).in_format(move || system.format());
+        let machine = ShardReplica::new(self.disk.clone(), shard, Box::new(self.changes.clone()));
         let initialize = placement.epoch == FIRST_EPOCH || is_only_voter;
         let config = GroupConfig { group: shard, replica, shard_count: shards.end - shard, members, initialize };
         match self.host.open_even_if_damaged(config, Box::new(machine)).await {

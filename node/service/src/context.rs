@@ -34,7 +34,6 @@ use quorus_node_request::{
 use quorus_node_state::{
     archive::Storages,
     changes::Changes,
-    formats::Format,
     store::ShardStore,
     system::{SystemPort, SystemStore},
 };
@@ -282,12 +281,11 @@ impl ServiceContext {
     }
 
     /// The time by which a run that starts now should be done: the earliest of the times in the workflow's `expect`,
-    /// of `asked`, and of the end of `allowed`, which comes from `times_usual`. Always `None` while the active format can't
-    /// store it.
+    /// of `asked`, and of the end of `allowed`, which comes from `times_usual`.
     pub fn expected_by(&self, plan: &Plan, now: Timestamp, asked: Option<Timestamp>, allowed: Option<Millis>) -> Option<Timestamp> {
         let expected = plan.expect.as_ref().and_then(|expect| expect.due(now));
         let learned = allowed.map(|allowed| now.plus(allowed));
-        expected.into_iter().chain(asked).chain(learned).min().filter(|_| self.system.format() >= Format::V3)
+        expected.into_iter().chain(asked).chain(learned).min()
     }
 
     /// The stored state of a shard's replica on this node.

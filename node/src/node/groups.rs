@@ -1,7 +1,7 @@
 //! Opens the replicas of a node.
 //!
-//! In this order: the check that the data folder is the latest one; group 0; the nodes and shards of the cluster; the
-//! replicas of the shards.
+//! In this order: the check that the data folder is the latest one; group 0; the nodes and shards of the cluster; a
+//! format that is served; the replicas of the shards.
 
 use quorus_node_base::folder;
 use quorus_node_cluster::{
@@ -48,7 +48,7 @@ impl Node {
         Ok(changed.opened)
     }
 
-    /// Opens group 0, and waits until it knows the cluster.
+    /// Opens group 0, and waits until it knows the cluster, in a format that is served.
     async fn open_system_group(&self) -> Result<(), Error> {
         let Self { config, member, nodes, folder, ready, stop, .. } = self;
         let ServiceContext { host, disk, peers, system, port, clock, trust, .. } = &*self.context;
@@ -65,12 +65,12 @@ impl Node {
         ready.wait_for("a leader of group 0");
         let bootstrap = Bootstrap { config, nodes, peers, support: &member.support, trust };
         let cluster = bootstrap::register(&bootstrap, &member.identity, &member.cluster_id, &group, system, clock).await?;
+        self.context.finalizer.start(host.clone(), system.clone(), self.draining.clone());
+        self.until_format_is_served().await;
         // Until the recovery is counted, the leaders of shards would execute steps with `on_crash: fail` that may have run.
         // Its hold is recorded before it.
-        let is_uncounted = |cluster: &quorus_node_state::system::ClusterInfo| {
-            (recovery.holds || cluster.next_restores() > cluster.restores)
-                && recovery.lost.iter().any(|node| cluster.nodes.contains_key(node))
-        };
+        let is_uncounted =
+            |cluster: &quorus_node_state::system::ClusterInfo| recovery.lost.iter().any(|node| cluster.nodes.contains_key(node));
         if is_uncounted(&cluster) {
             ready.wait_for("the record of the recovery");
             drop(system.watch_cluster().wait_for(|cluster| !cluster.as_deref().is_some_and(is_uncounted)).await);

@@ -3,7 +3,7 @@
 //! - [`notice`]: tells the operator whether this start makes a cluster.
 //! - [`open`]: the data folder, and which node of which cluster this is. [`beginning`]: whether it makes the cluster or joins it.
 //! - [`parts`]: builds the parts of the node.
-//! - [`groups`]: opens group 0, and then the replicas of the shards.
+//! - [`groups`]: opens group 0, and then the replicas of the shards. [`old_format`]: the wait between the two.
 //! - [`tasks`]: starts the server, the leaders and the tasks in the background.
 //! - [`reached`]: waits until the cluster has reached this node. [`replicas`]: whether it has all of its replicas.
 //! - [`stop`]: waits for the end, and stops the parts in order.
@@ -13,6 +13,7 @@ mod beginning;
 mod error;
 mod groups;
 mod notice;
+mod old_format;
 mod open;
 mod parts;
 mod reached;

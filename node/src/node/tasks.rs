@@ -86,7 +86,6 @@ impl Node {
             draining.clone(),
         );
         context.balancer().start(draining.clone());
-        context.finalizer.start(host.clone(), system.clone(), draining.clone());
         self.replicas().follow(context.fitness.clone(), leaders.root.clone(), draining.clone());
         drain::start(context.balancer(), context.boot_id, gateway.clone(), draining.clone());
         let described = port.describe_node(&config.advertise, &self.member.identity.incarnation, &config.labels, draining);

@@ -50,7 +50,7 @@ pub struct Schedule {
     pub made: Span,
     /// Each call that paused it, with the one that resumed it.
     pub pauses: Vec<(Span, Span)>,
-    /// Those of these calls that may take effect again later: they failed at first, or the active format numbers no tries.
+    /// Those of these calls that may take effect again later, because they failed at first.
     #[serde(default)]
     pub in_doubt: Vec<Span>,
     /// The run ids in the answers to requests to fire now.

@@ -85,6 +85,4 @@ pub enum Checked {
     NotChosen,
     /// The test has failed because runs are stuck, so the leaders were left as they are.
     RunsAreStuck,
-    /// The active format of stored data does not have all services.
-    OldFormat,
 }

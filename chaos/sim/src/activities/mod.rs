@@ -6,8 +6,7 @@
 //! The order in a seed:
 //!
 //! 1. The cluster starts, and the definitions are applied.
-//! 2. The faults begin, and so does [`Activity::drive`]. In a cluster that begins with the first format of stored data, the
-//!    definitions and the driver wait for the newest format.
+//! 2. The faults begin, and so does [`Activity::drive`].
 //! 3. The faults are healed. Each driver must return, each run must end, and nothing may stay [`Activity::unfinished`].
 //! 4. The evidence is collected and judged.
 //!
@@ -192,10 +191,6 @@ impl Activities {
             tokio::task::spawn_local(async move {
                 let driven = async {
                     admin::ready().await;
-                    if caller.scene.formats_hidden_for.is_some() {
-                        load.begin().await;
-                        story.until(|told| told.has_newest_format).await;
-                    }
                     let turn = turn.lock().await;
                     caller.apply(&activity.definitions()).await?;
                     drop(turn);

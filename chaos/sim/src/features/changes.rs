@@ -64,9 +64,6 @@ impl Changes {
         if world.broken.is_some() {
             return Begun::Not("a node stays broken, so all others are needed".to_owned());
         }
-        if !world.story.look(|told| told.has_newest_format) {
-            return Begun::Not("the first format has no changes of nodes".to_owned());
-        }
         match change {
             Change::Join(machine) => {
                 if !world.join(*machine) {

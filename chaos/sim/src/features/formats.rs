@@ -1,10 +1,8 @@
-//! Lets some seeds begin with the first format of stored data, and activate the next one under
-//! faults.
+//! Lets some seeds begin with the format of the release before, and activate the newest one under faults.
 //!
-//! While a file exists, nodes don't say which formats they read, like programs of the first release
-//! (`node/base/src/crash_point.rs`). So a new cluster begins with format 1. After the file is removed,
-//! the next format becomes active as soon as the leader of group 0 has heard of every node
-//! that it reads it. Optimised builds of the nodes ignore the file, and begin with the newest format.
+//! While a file exists, nodes don't say that they read the newest format (`node/base/src/crash_point.rs`). After the file is
+//! removed, that format becomes active as soon as the leader of group 0 has heard of every node that it reads it.
+//! Optimised builds of the nodes ignore the file, and begin with the newest format.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -16,16 +14,15 @@ use super::Feature;
 use crate::{scene::Scene, world::World};
 
 /// The environment variable with the path of the file.
-pub(crate) const VARIABLE: &str = "QUORUS_KEEP_FORMATS_QUIET";
-/// The first format has no certificates, and no node can join. The progress beside a sick node is judged in the first seconds.
-const NOT_WITH: [Feature; 4] = [Feature::Secure, Feature::Members, Feature::Splits, Feature::Sick];
+pub(crate) const VARIABLE: &str = "QUORUS_HIDE_NEWEST_FORMAT";
 
 /// How long after the first faults the nodes of a seed hide which formats they read. None if they
 /// never do.
 pub(crate) fn hidden_for(scene: &Scene) -> Option<Duration> {
     let mut dice = Rng::for_purpose(scene.seed, "formats");
     let percent = dice.between(15, 40) as u32;
-    (dice.percent(35) && !NOT_WITH.into_iter().any(|feature| scene.features.has(feature))).then(|| scene.turmoil * percent / 100)
+    // The progress beside a sick node is judged in the first seconds.
+    (dice.percent(35) && !scene.features.has(Feature::Sick)).then(|| scene.turmoil * percent / 100)
 }
 
 /// The file that makes the nodes of this process hide which formats they read.
@@ -66,7 +63,7 @@ impl HiddenFormats {
 
 /// The newest format that is active on a node.
 fn active(world: &World) -> anyhow::Result<Format> {
-    let mut newest = Format::V1;
+    let mut newest = Format::default();
     for machine in world.machines.values() {
         newest = newest.max(SystemStore::open(machine.disk())?.format());
     }
@@ -78,10 +75,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_seeds_begin_with_the_first_format_and_leave_it_under_faults() {
+    fn some_seeds_begin_with_the_format_before_and_leave_it_under_faults() {
         let turmoil = Duration::from_secs(100);
         let hidden: Vec<Duration> = (1..=40).filter_map(|seed| Scene::draw(seed, turmoil).formats_hidden_for).collect();
-        assert!((1..10).contains(&hidden.len()), "{hidden:?}");
+        assert!((5..20).contains(&hidden.len()), "{hidden:?}");
         assert!(hidden.iter().all(|hidden| (15..=40).contains(&hidden.as_secs())), "{hidden:?}");
     }
 }

@@ -49,9 +49,8 @@ pub(crate) async fn send(client: &Client, story: &Story) -> turmoil::Result {
 
 /// Compares the runs of the old cluster with those of the restored one. Returns what is wrong.
 pub(crate) fn judge(scene: &Scene, story: &Story, runs: [Vec<&RecordedRun>; 2], meant_as_new: &BTreeSet<String>) -> Vec<String> {
-    // A period of keys begins with the simulated time, so a clock that jumps back may be in another. Old formats have random keys.
+    // A period of keys begins with the simulated time, so a clock that jumps back may be in another.
     let jumps_back = scene.faults.iter().any(|fault| matches!(fault.what, FaultKind::ClockJump(_, by) if by < 0));
-    let may_change = jumps_back || scene.formats_hidden_for.is_some();
     let keys = story.look(|told| told.keys.clone());
     let [old, new] = runs.map(|runs| {
         let ids: BTreeMap<&str, &str> = runs.iter().map(|run| (run.run_uid.as_str(), run.run_id.as_str())).collect();
@@ -72,7 +71,7 @@ pub(crate) fn judge(scene: &Scene, story: &Story, runs: [Vec<&RecordedRun>; 2], 
         story.count(if is_same { "keys.same" } else { "keys.new" }, 1);
         match (meant_as_new.contains(root), is_same) {
             (true, true) => wrong.push(format!("{step} of the new run {root} has the idempotency key of a lost run")),
-            (false, false) if !may_change => wrong.push(format!("{step} of the repeated run {root} has another idempotency key")),
+            (false, false) if !jumps_back => wrong.push(format!("{step} of the repeated run {root} has another idempotency key")),
             _ => {}
         }
     }

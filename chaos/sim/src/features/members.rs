@@ -142,7 +142,6 @@ mod tests {
         let scenes: Vec<Scene> = (1..=300).map(|seed| Scene::draw(seed, Duration::from_secs(300))).collect();
         let changing: Vec<&Scene> = scenes.iter().filter(|scene| scene.members.is_some()).collect();
         assert!((120..180).contains(&changing.len()), "{}", changing.len());
-        assert!(changing.iter().all(|scene| scene.formats_hidden_for.is_none()));
         let planned = scenes.iter().flat_map(|scene| &scene.faults).filter(|fault| matches!(fault.what, FaultKind::Members(_)));
         let kinds: BTreeSet<&str> = planned.map(|fault| fault.what.kind()).collect();
         assert_eq!(kinds.len(), KINDS.len() + 2, "with joins, and drains of regions: {kinds:?}");

@@ -23,7 +23,5 @@ pub(crate) fn draw(scene: &Scene, id: u64) -> Option<Planned> {
 
 /// True if each group keeps a majority without any one node, and the operator needs no answer of a node.
 pub(crate) fn can_begin(world: &World) -> anyhow::Result<bool> {
-    // A new format needs the word of each node.
-    let is_ready = world.orders.are_done() && world.story.look(|told| told.has_newest_format);
-    Ok(is_ready && (world.scene.members.is_none() || settled::missing(world)?.is_empty()))
+    Ok(world.orders.are_done() && (world.scene.members.is_none() || settled::missing(world)?.is_empty()))
 }

@@ -1,6 +1,6 @@
 //! The optional features of a simulated run. The seed chooses them, unless the command line names them.
 //!
-//! - `formats`: some clusters begin with the first format of stored data.
+//! - `formats`: some clusters begin with the format of the release before.
 //! - `members`: how the members of the cluster change in some seeds. `changes` carries that out, with an
 //!   `operator` who calls the API. `settled` judges where the replicas are in the end.
 //! - `splits`: the feature in which groups are split while nodes die, and the checks of which replica has which shards.

@@ -108,7 +108,7 @@ impl Random {
         if runs.is_empty() {
             return Ok(None);
         }
-        spread(&mut runs, scene.turmoil.saturating_sub(waits_for_format(scene).unwrap_or_default()));
+        spread(&mut runs, scene.turmoil);
         let settings = DriverSettings {
             load: Load::at_rate(1.0),
             run_patience: RUN_PATIENCE,
@@ -140,11 +140,6 @@ impl Random {
     }
 }
 
-/// How long the runs wait, because the first format of stored data has neither policies nor templates.
-fn waits_for_format(scene: &Scene) -> Option<Duration> {
-    scene.formats_hidden_for.filter(|_| scene.features.has(Feature::Policies) || scene.features.has(Feature::Triggers))
-}
-
 /// The name of a driver's client in the evidence.
 fn client(operation: &Operation) -> String {
     format!("{NAME}/{}", operation.client)
@@ -156,7 +151,7 @@ pub(crate) async fn run(random: Arc<Random>, scene: Arc<Scene>, story: Story) ->
     load.set_prepared();
     admin::ready().await;
     // The driver applies its workflows itself, so it begins a little before the faults.
-    story.until(|told| told.unprepared.len() <= 2 && (told.has_newest_format || waits_for_format(&scene).is_none())).await;
+    story.until(|told| told.unprepared.len() <= 2).await;
     let site = Arc::new(SimulatedSite::new(scene)?);
     for again in 1..=APPLIES {
         let (runs, settings) = (random.runs.clone(), random.settings.clone());

@@ -28,7 +28,6 @@ use std::{
 use anyhow::anyhow;
 use quorus_check::record::ends::End;
 use quorus_node_state::{
-    formats::Format,
     store::ShardStore,
     system::{ClusterInfo, stored_cluster},
 };
@@ -267,7 +266,6 @@ impl World {
         self.hosts_of_nodes.extend(self.machines.values().filter_map(|machine| Some((machine.node()?, net::host(machine.number)))));
         let Some(cluster) = self.record()? else { return Ok(()) };
         self.story.change(|told| {
-            told.has_newest_format |= cluster.format == Format::NEWEST;
             told.groups = cluster.groups().map(|(group, _)| cluster.shards_of(group).collect()).collect();
         });
         Ok(())

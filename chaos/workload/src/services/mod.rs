@@ -24,8 +24,6 @@ use quorus_sdk::v1::{GetClusterStatusResponse as Status, NodeChange, NodeState, 
 use self::{calls::insist, probes::Probes};
 use crate::site::Site;
 
-/// The first format with triggers that poll or follow runs.
-const FORMAT_MIN: u32 = 5;
 /// How often a node is made the leader, if it does not stay that until its services were tried.
 const TURNS: usize = 3;
 
@@ -123,19 +121,16 @@ impl Round<'_> {
             places.insert(status.with_context(|| format!("endpoint {} has no status", place + 1))?.answered_by, place);
         }
         let status = check.until(|status| !status.shards.is_empty()).await?;
-        let is_new = status.format.as_ref().is_some_and(|format| format.active >= FORMAT_MIN);
         let is_active = |id: &u64| status.nodes.iter().any(|node| node.node_id == *id && node.state() == NodeState::Active);
         let active: BTreeSet<u64> = places.keys().copied().filter(is_active).collect();
         for (node, role) in places.keys().flat_map(|node| [(*node, Role::Shard), (*node, Role::GroupZero)]) {
             self.open.insert((node, role));
             if !active.contains(&node) {
                 self.close(node, role, &Checked::NotActive);
-            } else if !is_new {
-                self.close(node, role, &Checked::OldFormat);
             }
         }
 
-        self.probes.prepare(is_new).await?;
+        self.probes.prepare().await?;
         self.idle.clone_from(&active);
         let starts = join_all(places.values().map(|place| self.probes.start_at(*place)));
         let (starts, workers) = join(starts, self.try_workers(&status)).await;
@@ -157,7 +152,7 @@ impl Round<'_> {
             service: "http".to_owned(),
             outcome: Checked::NotNear,
         }));
-        self.probes.clean_up(is_new).await
+        self.probes.clean_up().await
     }
 
     /// Lets the idle nodes in the regions of the leaders execute an `http` step. A failure counts only if the region still leads.

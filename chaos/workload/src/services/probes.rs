@@ -47,7 +47,7 @@ pub(super) struct Probes<'a> {
 
 impl Probes<'_> {
     /// Kind, name and spec of the definitions, in stages. Each stage needs those before it.
-    fn definitions(&self, for_leaders: bool) -> Vec<Vec<(&'static str, &'static str, String)>> {
+    fn definitions(&self) -> Vec<Vec<(&'static str, &'static str, String)>> {
         let url = format!("url: '{}/last-check'", self.check.receiver);
         let http = format!("http: {{{url}, body: {{mark: '${{input.mark}}'}}, allow_private: true}}");
         let spread: Vec<String> = (0..self.check.site.nodes()).map(|number| format!("{{id: post_{number}, {http}}}")).collect();
@@ -55,9 +55,6 @@ impl Probes<'_> {
             ("Workflow", POSTS, format!("steps: [{{id: post, {http}}}], output: {{events: []}}")),
             ("Workflow", SPREADS, format!("steps: [{}]", spread.join(", "))),
         ];
-        if !for_leaders {
-            return vec![first];
-        }
         first.extend([
             ("Workflow", FAILS, "steps: [{id: give_up, fail: {message: planned}}]".to_owned()),
             ("Workflow", ENDS, "steps: [{id: nothing, set: 1}]".to_owned()),
@@ -73,16 +70,16 @@ impl Probes<'_> {
         vec![first, second]
     }
 
-    pub(super) async fn prepare(&self, for_leaders: bool) -> anyhow::Result<()> {
-        for stage in self.definitions(for_leaders) {
+    pub(super) async fn prepare(&self) -> anyhow::Result<()> {
+        for stage in self.definitions() {
             let calls: Vec<_> = stage.iter().map(|(kind, name, spec)| self.check.apply(kind, name, spec)).collect();
             try_join_all(calls).await?;
         }
         Ok(())
     }
 
-    pub(super) async fn clean_up(&self, for_leaders: bool) -> anyhow::Result<()> {
-        for stage in self.definitions(for_leaders).into_iter().rev() {
+    pub(super) async fn clean_up(&self) -> anyhow::Result<()> {
+        for stage in self.definitions().into_iter().rev() {
             let calls: Vec<_> = stage.iter().map(|(kind, name, _)| self.check.delete(kind, name)).collect();
             try_join_all(calls).await?;
         }

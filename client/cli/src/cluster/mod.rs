@@ -61,6 +61,9 @@ pub(crate) enum Command {
         /// Only say whether it could be done
         #[arg(long)]
         dry_run: bool,
+        /// Don't wait for these lost nodes. Only while the active format is too old to be served
+        #[arg(long, value_delimiter = ',', value_name = "NODE")]
+        without: Vec<u64>,
     },
     /// Wait until the replicas are spread evenly. They move by themselves, also after Ctrl-C
     Rebalance {
@@ -130,8 +133,8 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let status = client.cluster_status().await?;
             term::print_as(globals, || render::value(&status), || tables(&status))
         }
-        Command::Finalize { dry_run } => {
-            let answer = client.finalize_format(v1::FinalizeFormatRequest { dry_run }).await?;
+        Command::Finalize { dry_run, without } => {
+            let answer = client.finalize_format(v1::FinalizeFormatRequest { dry_run, without_nodes: without }).await?;
             let what = match (answer.changed, dry_run) {
                 (false, _) => "was active before",
                 (true, true) => "can be activated: every node reads it",
@@ -220,7 +223,16 @@ fn tables(status: &GetClusterStatusResponse) -> String {
 
 /// The active format of stored data, and what must happen before the next one is activated.
 fn format(status: &FormatStatus) -> String {
-    let FormatStatus { active, next, obstacles, activates_in } = status;
+    let progress = format_progress(status);
+    if !status.too_old {
+        return progress;
+    }
+    let remedy = quorus_text::format_remedy(status.obstacles.iter().map(|obstacle| !obstacle.version.is_empty()));
+    format!("{progress}. This node does no work until then. {remedy}")
+}
+
+fn format_progress(status: &FormatStatus) -> String {
+    let FormatStatus { active, next, obstacles, activates_in, .. } = status;
     if *next == 0 {
         return active.to_string();
     }
@@ -335,8 +347,10 @@ mod tests {
     #[test]
     fn the_next_format_names_what_it_waits_for() {
         let obstacle = |node_id, version: &str| v1::FormatObstacle { node_id, version: version.to_owned(), ..Default::default() };
-        let waits = FormatStatus { active: 1, next: 2, obstacles: vec![obstacle(2, ""), obstacle(3, "0.1.0")], activates_in: None };
+        let waits = FormatStatus { active: 1, next: 2, obstacles: vec![obstacle(2, ""), obstacle(3, "0.1.0")], ..Default::default() };
         assert_eq!(format(&waits), "1; 2 waits for node 2, which does not answer; node 3, which runs an older quorusd (0.1.0)");
+        let lost = FormatStatus { too_old: true, obstacles: vec![obstacle(2, "")], ..waits };
+        assert!(format(&lost).ends_with("`quorus cluster finalize --without NODE`"));
         let activates_in = Duration::from_secs(7200).try_into().ok();
         let ready = FormatStatus { obstacles: Vec::new(), activates_in, ..waits };
         assert_eq!(format(&ready), "1; 2 follows in 2h00m, or now with `quorus cluster finalize`");

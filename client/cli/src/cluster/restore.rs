@@ -19,7 +19,7 @@ use crate::{
 const BEYOND_LISTS: &str =
     "After the release, every run that had not ended executes its remaining steps, even if the old cluster has done them.
 `quorus runs list --status open -n NAMESPACE` lists all such runs.
-Steps with `on_crash: fail` are not repeated if the backup has format 6: each waits for a person, see `quorus runs why`.
+Steps with `on_crash: fail` are not repeated: each waits for a person, see `quorus runs why`.
 Runs that began after the restored time are lost. If a client or a sender of events repeats such a start, the run executes again.
 ";
 

@@ -1,6 +1,6 @@
 //! Reads the claims of a verified token: whom it names, and what rules may rely on.
 
-use quorus_node_state::{formats::Format, system::subject_claim};
+use quorus_node_state::system::subject_claim;
 use serde_json::Value;
 
 use crate::rules::Issuer;
@@ -18,7 +18,7 @@ pub(super) struct Read {
 }
 
 /// Reads the claims. The error says why they name nobody.
-pub(super) fn read(mut claims: Value, issuer: &Issuer, format: Format) -> Result<Read, String> {
+pub(super) fn read(mut claims: Value, issuer: &Issuer) -> Result<Read, String> {
     let (name, claim) = (&issuer.name, subject_claim(&issuer.spec));
     let missing = || {
         format!(
@@ -29,7 +29,7 @@ pub(super) fn read(mut claims: Value, issuer: &Issuer, format: Format) -> Result
     let is_read = |claim: &str| issuer.spec.rules.iter().any(|rule| rule.when.contains(claim));
     let mut notes = Vec::new();
     // An email address that the issuer has not verified may belong to another person.
-    if let Some(doubt) = doubt_about_email(&claims, issuer, format) {
+    if let Some(doubt) = doubt_about_email(&claims, issuer) {
         if claim == EMAIL {
             return Err(doubt);
         }
@@ -49,13 +49,12 @@ pub(super) fn read(mut claims: Value, issuer: &Issuer, format: Format) -> Result
 }
 
 /// Why the email address in a token can't be relied on. `None` if it can.
-fn doubt_about_email(claims: &Value, issuer: &Issuer, format: Format) -> Option<String> {
+fn doubt_about_email(claims: &Value, issuer: &Issuer) -> Option<String> {
     match &claims["email_verified"] {
         Value::Bool(true) => None,
         // Some issuers send a text.
         Value::String(text) if text == "true" => None,
-        // Before format 4, `trust_email` can't be applied. A refusal would lock people out during an upgrade.
-        Value::Null if issuer.spec.trust_email || format < Format::V4 => None,
+        Value::Null if issuer.spec.trust_email => None,
         Value::Null => Some(format!(
             "the token has no claim `email_verified`: let the access rules `{}` use another claim, such as `oid` for Entra ID, \
              or set `trust_email: true` there if people can't choose their addresses",

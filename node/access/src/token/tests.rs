@@ -22,7 +22,6 @@ struct World {
     key: EcdsaKeyPair,
     spec: TokenIssuer,
     revoked: Vec<String>,
-    format: Format,
 }
 
 impl World {
@@ -37,7 +36,7 @@ impl World {
         let [x, y] = [&point[..point.len() / 2], &point[point.len() / 2..]].map(|half| URL_SAFE_NO_PAD.encode(half));
         let keys = json!({"keys": [{"kty": "EC", "crv": curve, "kid": "k1", "alg": algorithm, "x": x, "y": y}]}).to_string();
         let spec = TokenIssuer { url: URL.into(), audience: "quorus".into(), keys, ..TokenIssuer::default() };
-        Self { algorithm, key, spec, revoked: Vec::new(), format: Format::V4 }
+        Self { algorithm, key, spec, revoked: Vec::new() }
     }
 
     /// A token of ada. `changed` replaces or adds claims.
@@ -60,7 +59,7 @@ impl World {
             revoked: self.revoked.iter().map(|id| (id.clone(), Entered::default())).collect(),
             ..AccessBook::default()
         };
-        verify(token, &Rules::new(book.into()), &Arc::default(), NOW, self.format).await
+        verify(token, &Rules::new(book.into()), &Arc::default(), NOW).await
     }
 
     async fn subject(&self, changed: Value) -> Result<String, String> {
@@ -181,21 +180,21 @@ async fn one_definition_accepts_the_tokens_of_several_clients() {
 async fn an_email_address_names_somebody_only_if_it_is_verified() {
     let mut world = World::new("ES256");
     world.spec.subject_claim = "email".into();
-    // Whether the token is accepted: by default, with `trust_email`, and before format 4.
+    // Whether the token is accepted: by default, and with `trust_email`.
     for (verified, accepted) in [
-        (json!(true), [true, true, true]),
-        (json!("true"), [true, true, true]),
-        (json!(null), [false, true, true]),
-        (json!(false), [false, false, false]),
-        (json!("false"), [false, false, false]),
+        (json!(true), [true, true]),
+        (json!("true"), [true, true]),
+        (json!(null), [false, true]),
+        (json!(false), [false, false]),
+        (json!("false"), [false, false]),
     ] {
-        for (setting, accepted) in [(false, Format::V4), (true, Format::V4), (false, Format::V3)].into_iter().zip(accepted) {
-            (world.spec.trust_email, world.format) = setting;
+        for (setting, accepted) in [false, true].into_iter().zip(accepted) {
+            world.spec.trust_email = setting;
             let subject = world.subject(json!({"email": "root@example.org", "email_verified": verified})).await;
             assert_eq!(subject.is_ok(), accepted, "{verified} with {setting:?}: {subject:?}");
         }
     }
-    world.format = Format::V4;
+    world.spec.trust_email = false;
     assert!(world.subject(json!({"email": "root@example.org"})).await.unwrap_err().contains("`trust_email: true`"));
 }
 

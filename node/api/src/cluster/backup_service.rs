@@ -12,7 +12,6 @@ use quorus_node_state::{
         layout::{CopyName, by_group, shown},
     },
     codec,
-    formats::Format,
     system::{Backup, SystemCommand},
 };
 use quorus_proto::{
@@ -46,7 +45,6 @@ impl BackupService for Api {
         errors::must(keep >= copy_every, "keep", "is less than the time between two copies")?;
         self.context.port.read_barrier().await?;
         let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        errors::check_format("clusters can be backed up", Format::V3, cluster.format)?;
         let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
         let archive = self.context.storages.open(&to).map_err(unusable)?;
         if let Some(folder) = data_folder_at(&to) {

@@ -190,14 +190,15 @@ impl ClusterService for Api {
         // activate must be true.
         context.port.read_barrier().await?;
         let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        let progress = self.format_progress(&cluster).await;
+        let v1::FinalizeFormatRequest { dry_run, without_nodes } = request.into_inner();
+        let progress = self.format_progress(&cluster).await.without(&without_nodes);
         let Some(next) = progress.next else {
             return Ok(Response::new(v1::FinalizeFormatResponse { format: progress.active.number(), changed: false }));
         };
         if progress.possible().is_none() {
             return Err(not_upgraded(next, &progress));
         }
-        let changed = request.into_inner().dry_run || context.finalizer.activate(next).await?;
+        let changed = dry_run || context.finalizer.activate(next).await?;
         Ok(Response::new(v1::FinalizeFormatResponse { format: next.number(), changed }))
     }
 
@@ -206,7 +207,6 @@ impl ClusterService for Api {
         let v1::SetStrictRulesRequest { strict, reason, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
         errors::must(!reason.trim().is_empty(), "reason", "is required: others will want to know why")?;
-        quorus_node_service::system::change::require_format(&self.context, Format::V5, "the rules can be changed").await?;
         let principal = Some(quorus_node_state::codec::principal_to_proto(&from_proto::principal(principal)));
         let command = SystemCommand::SetStrictRules(quorus_proto::log::SetStrictRules { strict, principal, reason });
         let changed = self.context.port.propose_for(&request_context, &command).await?.has_changed();
@@ -223,8 +223,6 @@ impl ClusterService for Api {
         let _permit = context.admission.change()?;
         errors::must(!reason.trim().is_empty(), "reason", "is required: others will want to know why")?;
         context.port.read_barrier().await?;
-        let active = context.system.format();
-        errors::check_format("unverified approvals can be changed", Format::V2, active)?;
         node_change::check_reason(context, &reason)?;
         let command = SystemCommand::SetUnverifiedApprovals { allow, principal: from_proto::principal(principal), reason };
         let changed = node_change::cluster_changed(&context.port.propose_for(&request_context, &command).await?)?;
@@ -258,6 +256,7 @@ fn format_status(context: &ServiceContext, cluster: &ClusterInfo) -> v1::FormatS
     });
     v1::FormatStatus {
         active: progress.active.number(),
+        too_old: !progress.active.is_served(),
         next: progress.next.map_or(0, Format::number),
         obstacles: obstacles.collect(),
         activates_in: activates_in.and_then(|within| within.try_into().ok()),
@@ -266,6 +265,6 @@ fn format_status(context: &ServiceContext, cluster: &ClusterInfo) -> v1::FormatS
 
 fn not_upgraded(next: Format, progress: &Progress) -> Status {
     let nodes = progress.obstacles.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-    let message = format!("{next} can't be activated before every node reads it: {nodes}. Start the new quorusd there, then ask again");
+    let message = format!("{next} can't be activated before every node reads it: {nodes}. {}", progress.remedy());
     errors::status(Code::FailedPrecondition, reason::NODES_NOT_UPGRADED, message)
 }

@@ -3,10 +3,7 @@
 use quorus_node_cluster::members::{Move, Reason, Refusal, refuse};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits};
 use quorus_node_service::ServiceContext;
-use quorus_node_state::{
-    formats::Format,
-    system::{ClusterInfo, MembersChange, NodeState, Place, SystemAnswer, SystemCommand},
-};
+use quorus_node_state::system::{ClusterInfo, MembersChange, NodeState, Place, SystemAnswer, SystemCommand};
 use quorus_proto::v1::{self, MoveReason, NodeChange};
 use tonic::{Code, Status};
 
@@ -25,7 +22,6 @@ impl Api {
         let v1::ChangeNodeRequest { node_id: node, dry_run, reason, principal, .. } = request;
         context.port.read_barrier().await?;
         let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        needs_format_3(&cluster)?;
         let state = match change {
             NodeChange::Drain => NodeState::Drained { boot_id: context.planner.boot_id(node).unwrap_or(0) },
             NodeChange::Undrain | NodeChange::Keep => NodeState::Active,
@@ -89,11 +85,6 @@ pub(super) fn check_reason(context: &ServiceContext, text: &str) -> Result<(), S
 pub(crate) fn cluster_changed(answer: &SystemAnswer) -> Result<bool, Status> {
     let SystemAnswer::ClusterChanged { changed } = answer else { return Err(errors::outcome_unknown()) };
     Ok(*changed)
-}
-
-/// Refuses a change that older formats can't store.
-pub(super) fn needs_format_3(cluster: &ClusterInfo) -> Result<(), Status> {
-    errors::check_format("nodes and regions can be changed", Format::V3, cluster.format)
 }
 
 fn refused(refusal: &Refusal) -> Status {

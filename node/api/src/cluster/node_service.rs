@@ -187,7 +187,8 @@ impl NodeService for Prober {
                 && (self.lost.contains(&request.node_id) || cluster.as_ref().is_some_and(|cluster| cluster.has_removed(request.node_id))),
             workers: running.map_or(0, |running| u32::try_from(running.gateway.view().len()).unwrap_or(u32::MAX)),
             drained: cluster.is_some_and(|cluster| {
-                cluster.is_drained(identity.node_id, self.folder.boot_id()) || cluster.is_in_drained_region(identity.node_id)
+                let is_drained = cluster.is_drained(identity.node_id, self.folder.boot_id());
+                is_drained || cluster.is_in_drained_region(identity.node_id) || !cluster.format.is_served()
             }),
             disk_unfit: disk.is_unfit,
             has_replicas_open: running.is_some_and(|running| running.host.group(quorus_node_state::system::SYSTEM_GROUP).is_some()),

@@ -3,16 +3,12 @@
 use std::collections::BTreeSet;
 
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits};
-use quorus_node_service::system::change::require_format;
-use quorus_node_state::{
-    formats::Format,
-    system::{ClusterInfo, MembersChange, SystemCommand},
-};
+use quorus_node_state::system::{ClusterInfo, MembersChange, SystemCommand};
 use quorus_proto::v1;
 use quorus_text::shell_word;
 use tonic::{Code, Status};
 
-use super::node_change::{cluster_changed, needs_format_3};
+use super::node_change::cluster_changed;
 use crate::Api;
 
 /// How many regions can be drained at a time. One record has all of them, with their reasons.
@@ -25,7 +21,6 @@ impl Api {
         let _permit = context.admission.change()?;
         check_name(&region)?;
         errors::must(limits::short_reason(&reason) == reason, "reason", "has more than 4096 characters")?;
-        require_format(context, Format::V6, "regions can be drained").await?;
         if !self.needs_drain(&region).await? {
             return Ok(false);
         }
@@ -63,7 +58,6 @@ impl Api {
         let (context, v1::UndrainRegionRequest { region, principal }) = (&self.context, request);
         let _permit = context.admission.change()?;
         check_name(&region)?;
-        require_format(context, Format::V6, "regions can be drained").await?;
         let change =
             MembersChange::SetRegionDrained { region, drained: false, principal: from_proto::principal(principal), reason: String::new() };
         cluster_changed(&context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await?)
@@ -82,7 +76,6 @@ impl Api {
         let _permit = context.admission.change()?;
         context.port.read_barrier().await?;
         let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        needs_format_3(&cluster)?;
         let is_known = |region: &String| cluster.nodes.values().any(|node| node.labels.get("region") == Some(region));
         let unknown = regions.iter().filter(|region| !is_known(region)).cloned().collect();
         let change = MembersChange::SetLeaderRegions { regions };

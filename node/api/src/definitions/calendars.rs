@@ -5,7 +5,6 @@ use quorus_engine::Principal;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_service::system::{change::change_resource, overrides};
-use quorus_node_state::formats::Format;
 use quorus_node_state::system::{SystemCommand, calendar_entry, calendar_override_entry};
 use quorus_proto::v1;
 use tonic::{Code, Request, Response, Status};
@@ -13,11 +12,8 @@ use tonic::{Code, Request, Response, Status};
 use super::kind::{self, Key, Kind};
 use crate::{Api, Reply};
 
-#[tonic::async_trait]
 impl Kind for v1::Calendar {
-    const SINCE: Format = Format::V3;
-
-    async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::calendar_problems(self))
     }
 

@@ -9,11 +9,10 @@ use quorus_node_request::wire::{RequestContext, SizeLimit, errors, from_proto};
 use quorus_node_service::{ServiceContext, system::change::named};
 use quorus_node_service::{
     quotas,
-    system::{change::require_format, in_use, policies},
+    system::{in_use, policies},
 };
 use quorus_node_state::{
     codec,
-    formats::Format,
     system::{DefinitionKey, SystemCommand},
 };
 use quorus_proto::{log::ChangeResource, v1};
@@ -55,13 +54,9 @@ macro_rules! has_metadata {
 has_metadata!(Access, Calendar, Limit, Maintenance, Notifier, Policy, Secret, Slo, StepTemplate);
 
 /// What differs between the kinds.
-#[tonic::async_trait]
 pub(crate) trait Kind: HasMetadata + prost::Message + prost::Name + Sized {
-    /// The format that has brought the kind.
-    const SINCE: Format;
-
-    /// Refuses a definition that has mistakes, or that needs a newer format.
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status>;
+    /// Refuses a definition that has mistakes.
+    fn check(&self, context: &ServiceContext) -> Result<(), Status>;
 
     /// The command that stores a definition, or else deletes it.
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status>;
@@ -84,7 +79,7 @@ pub(crate) async fn apply<K: Kind, R>(
     let (definition, principal) = parts(request.into_inner());
     let _permit = context.admission.change()?;
     let mut definition = definition.ok_or_else(|| errors::invalid_field(kind.noun, "is required"))?;
-    check(context, &definition).await?;
+    definition.check(context)?;
     let metadata = definition.metadata();
     if !kind.is_shared {
         named(&mut metadata.namespace, &metadata.name)?;
@@ -98,12 +93,6 @@ pub(crate) async fn apply<K: Kind, R>(
         policies::check_count(&context.draft(std::slice::from_ref(&command))?.resources.policies)?;
     }
     carry_out(context, &request_context, &command).await
-}
-
-/// Refuses a definition that has mistakes, or that needs a newer format.
-pub(crate) async fn check<K: Kind>(context: &ServiceContext, definition: &K) -> Result<(), Status> {
-    definition.check(context).await?;
-    require_format(context, K::SINCE, &format!("a definition of the kind {} can be stored", quorus_language::kind_name(K::NAME))).await
 }
 
 /// Returns whether a command has changed something, and the revision.
@@ -130,10 +119,6 @@ pub(crate) async fn delete<K: Kind, R>(
     let _permit = context.admission.change()?;
     let deleted = DefinitionKey { kind: applying::Kind::of::<K>(), namespace: key.namespace.clone(), name: key.name.clone() };
     let warnings = in_use::check(context, &request_context, &deleted).boxed().await?;
-    // Older nodes would not know the command, or would audit it in another way.
-    if context.system.format() < K::SINCE {
-        return Err(K::not_found(&key));
-    }
     let (existed, revision) = carry_out(context, &request_context, &K::command(&key, None, &from_proto::principal(principal))?).await?;
     if existed { Ok((revision, warnings)) } else { Err(K::not_found(&key)) }
 }

@@ -5,12 +5,9 @@ use quorus_engine::{Formula, Principal};
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;
-use quorus_node_service::system::{
-    change::{check_extension, require_format},
-    policies,
-};
+use quorus_node_service::system::policies;
 use quorus_node_state::system::SystemCommand;
-use quorus_node_state::{formats::Format, system::notifier_entry};
+use quorus_node_state::system::notifier_entry;
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
 
@@ -20,21 +17,9 @@ use crate::{Api, Reply};
 /// Each receiver needs a connection.
 const TESTED_AT_ONCE: usize = 32;
 
-#[tonic::async_trait]
 impl Kind for v1::Notifier {
-    const SINCE: Format = Format::V3;
-
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
-        kind::refuse(quorus_language::notifier_problems(self))?;
-        let condition = self.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_language::NOTIFIER_ROOTS).ok());
-        check_extension(context, condition.and_then(|condition| condition.extension())).await?;
-        if self.spec.as_ref().is_some_and(|spec| spec.group_by != 0) {
-            require_format(context, Format::V4, "the field `group_by` can be used").await?;
-        }
-        if self.spec.as_ref().is_some_and(|spec| spec.on.contains(&v1::NotifierEvent::AtRisk.into())) {
-            require_format(context, Format::V6, "the event `at_risk` can be used").await?;
-        }
-        Ok(())
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
+        kind::refuse(quorus_language::notifier_problems(self))
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {

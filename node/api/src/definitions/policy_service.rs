@@ -11,7 +11,6 @@ use quorus_node_service::{
     ServiceContext,
     system::{policies, workflow_pause::find_unconfirmed},
 };
-use quorus_node_state::formats::Format;
 use quorus_node_state::system::{SystemCommand, policy_entry};
 use quorus_proto::v1::{self, policy_service_server::PolicyService};
 use tonic::{Request, Response, Status};
@@ -19,12 +18,9 @@ use tonic::{Request, Response, Status};
 use super::kind::{self, Key, Kind};
 use crate::{Api, Reply};
 
-#[tonic::async_trait]
 impl Kind for v1::Policy {
-    const SINCE: Format = Format::V4;
-
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
-        policies::check(context, self).await
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
+        policies::check(self)
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {

@@ -16,7 +16,7 @@ use quorus_node_request::{
 use quorus_node_service::{
     LeaderCall,
     change::schemas::check_input,
-    system::change::{check_extension, named, propose, propose_at, refused},
+    system::change::{named, propose, propose_at, refused},
 };
 use quorus_node_service::{ServiceContext, quotas};
 use quorus_node_state::{
@@ -384,7 +384,6 @@ pub(super) struct Checked {
 impl Checked {
     pub(super) async fn of(context: &ServiceContext, mut schedule: v1::Schedule, principal: log::Principal) -> Result<Self, Status> {
         let definition = schedule::compile(&schedule).map_err(|problems| refused(&problems))?;
-        check_extension(context, definition.input.as_ref().and_then(FormulaTemplate::extension)).await?;
         let metadata = schedule.metadata.get_or_insert_default();
         named(&mut metadata.namespace, &metadata.name)?;
         let key = ScheduleKey::new(&metadata.namespace, &metadata.name);

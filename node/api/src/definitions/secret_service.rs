@@ -4,7 +4,6 @@
 use quorus_engine::Principal;
 use quorus_node_request::wire::{errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;
-use quorus_node_state::formats::Format;
 use quorus_node_state::{
     codec,
     system::{SecretRules, SystemCommand},
@@ -19,11 +18,8 @@ use tonic::{Code, Request, Response, Status};
 use super::kind::{self, Key, Kind};
 use crate::{Api, Reply};
 
-#[tonic::async_trait]
 impl Kind for v1::Secret {
-    const SINCE: Format = Format::V1;
-
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, context: &ServiceContext) -> Result<(), Status> {
         let mut problems = secret_problems(self);
         if context.system.is_secure() && self.spec.as_ref().is_none_or(|spec| spec.namespaces.is_empty()) {
             problems.push(("spec.namespaces".to_owned(), "must name the namespaces whose runs may use the secret".to_owned()));

@@ -13,7 +13,6 @@ use quorus_node_service::system::{
 };
 use quorus_node_state::{
     codec,
-    formats::Format,
     slo::SloKey,
     system::{StoredSlo, SystemCommand, maintenance_entry, override_entry, slo_entry},
 };
@@ -26,11 +25,8 @@ use tonic::{Code, Request, Response, Status};
 use super::kind::{self, Key, Kind};
 use crate::{Api, Reply};
 
-#[tonic::async_trait]
 impl Kind for v1::Slo {
-    const SINCE: Format = Format::V3;
-
-    async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::slo_problems(self))
     }
 
@@ -44,11 +40,8 @@ impl Kind for v1::Slo {
     }
 }
 
-#[tonic::async_trait]
 impl Kind for v1::Maintenance {
-    const SINCE: Format = Format::V3;
-
-    async fn check(&self, _: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         maintenance::compile(self).map(drop).map_err(|problems| refused(&problems))
     }
 

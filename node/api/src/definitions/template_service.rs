@@ -17,11 +17,10 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     ServiceContext,
-    system::change::{check_format, named, refused},
+    system::change::{named, refused},
 };
 use quorus_node_state::{
     codec,
-    formats::Format,
     system::{Draft, StoredTemplate, SystemCommand},
 };
 use quorus_proto::{
@@ -37,17 +36,14 @@ use crate::{Api, Reply};
 /// How many workflows a warning names.
 const NAMED_MAX: usize = 5;
 
-#[tonic::async_trait]
 impl Kind for StepTemplate {
-    const SINCE: Format = Format::V5;
-
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         let library = Library::default().partial();
         let problems = library.problems(self);
         if problems.iter().any(|problem| !problem.warning) {
             return Err(refused(&problems));
         }
-        check_format(context, quorus_language::needed_format(&library.user_of(self))).await
+        Ok(())
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {

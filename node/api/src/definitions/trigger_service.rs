@@ -21,15 +21,14 @@ use quorus_node_request::{
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
-use quorus_node_service::system::{change::require_format, policies, recursion};
+use quorus_node_service::system::{policies, recursion};
 use quorus_node_service::{
     LeaderCall,
-    system::change::{check_extension, named, propose, refused},
+    system::change::{named, propose, refused},
 };
 use quorus_node_service::{ServiceContext, quotas, system::STRICT_RULES};
 use quorus_node_state::{
     codec,
-    formats::Format,
     system::{Draft, SecretBook, SystemAnswer, SystemCommand},
 };
 use quorus_proto::{
@@ -338,13 +337,6 @@ pub(super) struct Checked {
 impl Checked {
     pub(super) async fn of(context: &ServiceContext, mut trigger: v1::Trigger, principal: log::Principal) -> Result<Self, Status> {
         let definition = trigger::compile(&trigger).map_err(|problems| refused(&problems))?;
-        check_extension(context, definition.extension).await?;
-        if !matches!(definition.source, Source::Posts) {
-            require_format(context, Format::V5, "a trigger can have `after` or `poll`").await?;
-        }
-        if trigger.spec.as_ref().and_then(|spec| spec.after.as_ref()).is_some_and(|after| after.each_end) {
-            require_format(context, Format::V6, "the field `each_end` can be used").await?;
-        }
         let metadata = trigger.metadata.get_or_insert_default();
         named(&mut metadata.namespace, &metadata.name)?;
         let (namespace, name) = (metadata.namespace.clone(), metadata.name.clone());

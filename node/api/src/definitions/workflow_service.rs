@@ -21,7 +21,6 @@ use quorus_node_service::{
     },
 };
 use quorus_node_service::{quotas, system::STRICT_RULES};
-use quorus_node_state::formats::Format;
 use quorus_node_state::{
     limits::{LimitRules, LimitTarget, hosts_by_step},
     system::{DefinitionKey, Draft, SystemAnswer, SystemCommand, WorkflowVersion},
@@ -112,8 +111,6 @@ impl WorkflowService for Api {
         // message.
         let (namespace, name) = names(Some(&checked.workflow));
         origin::is_about(&namespace, &name);
-        change::check_format(&self.context, quorus_language::needed_format(&checked.workflow)).await?;
-        change::check_reason(&self.context).await?;
         let of_cluster = checked.warnings_in(&self.context, &self.context.draft(&[])?);
         checked.warnings.extend(of_cluster);
         quotas::check_command(&self.context, &namespace, &checked.command(quorus_engine::Principal::default()))?;
@@ -305,7 +302,7 @@ impl Api {
             Ok(warnings) => warnings,
             Err(denial) => return Some(Err(denial)),
         };
-        let command = checked.command_with(principal, message.keep_latest && self.context.system.format() >= Format::V6);
+        let command = checked.command_with(principal, message.keep_latest);
         let answer = match change::propose(&self.context, request_context, group, &command).await? {
             Ok(SystemAnswer::WorkflowApplied(applied)) => applied,
             Ok(_) => return Some(Err(errors::outcome_unknown())),

@@ -12,13 +12,12 @@ use quorus_node_request::{
     caller::{self, Caller},
     definitions::resource,
 };
-use quorus_node_service::{ServiceContext, open_runs_here, system::change::require_format};
+use quorus_node_service::{ServiceContext, open_runs_here};
 use quorus_node_service::{
     quotas,
     system::{STRICT_RULES, policies},
 };
 use quorus_node_state::{
-    formats::Format,
     limits::{LimitSpec, LimitTarget},
     system::{FlowCommand, SystemCommand},
 };
@@ -32,26 +31,10 @@ use crate::{
     fan_out,
 };
 
-#[tonic::async_trait]
 impl Kind for v1::Limit {
-    const SINCE: Format = Format::V1;
-
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         kind::refuse(quorus_language::limit_problems(self))?;
-        let limit = stored(self.clone())?;
-        if matches!(limit.target, LimitTarget::Match(_)) {
-            require_format(context, Format::V4, "the field `match` of a limit can be used").await?;
-        }
-        if !limit.namespaces.is_empty() {
-            require_format(context, Format::V5, "the field `namespaces` of a limit can be used").await?;
-        }
-        if limit.min_concurrency.is_some() {
-            require_format(context, Format::V6, "the field `min_concurrency` of a limit can be used").await?;
-        }
-        if limit.counts_attempts() {
-            require_format(context, Format::V4, "a budget can count attempts").await?;
-        }
-        Ok(())
+        stored(self.clone()).map(drop)
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {

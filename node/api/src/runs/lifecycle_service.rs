@@ -7,9 +7,8 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, prepare_migration,
-    read_barrier, route::other_nodes, signal_with_start, system::change::require_format,
+    read_barrier, route::other_nodes, signal_with_start,
 };
-use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, lifecycle_service_server::LifecycleService};
 use tonic::{Request, Response};
 
@@ -142,9 +141,6 @@ impl LifecycleService for Api {
     }
 
     async fn annotate_run(&self, request: Request<v1::AnnotateRunRequest>) -> Reply<v1::AnnotateRunResponse> {
-        if request.get_ref().incident {
-            require_format(&self.context, Format::V3, "incidents can be recorded").await?;
-        }
         let command = |message: &v1::AnnotateRunRequest| Command::Annotate {
             principal: from_proto::principal(message.principal.clone()),
             text: message.text.clone(),

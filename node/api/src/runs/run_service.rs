@@ -10,9 +10,8 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     Answered, Change, ChangeRun, StartRun, StartedRun, add_item_repairs, apply_known, list_runs, read_barrier, read_fresh,
-    route::other_nodes, start_run, system::change::require_format, uid_of,
+    route::other_nodes, start_run, uid_of,
 };
-use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
@@ -66,7 +65,6 @@ impl RunService for Api {
     }
 
     async fn start_dry_run(&self, request: Request<v1::StartDryRunRequest>) -> Reply<v1::StartDryRunResponse> {
-        require_format(&self.context, Format::V4, "dry runs can be started").await?;
         let answer = self.start_and_show(request.map(|message| message.start.unwrap_or_default()), true).await?;
         Ok(answer.map(|v1::StartRunResponse { run, existing, warnings }| v1::StartDryRunResponse { run, existing, warnings }))
     }

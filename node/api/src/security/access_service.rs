@@ -11,13 +11,9 @@ use quorus_node_request::{
     origin,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
-use quorus_node_service::{
-    ServiceContext,
-    system::change::{check_extension, require_format},
-};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     codec,
-    formats::Format,
     system::{Entered, SystemCommand, key_details, key_entry, revoked_entry, rules_entry},
 };
 use quorus_proto::{
@@ -39,18 +35,10 @@ const UNOWNED_MAX: usize = 1000;
 /// The role of keys for workers.
 const WORKER: &str = "worker";
 
-#[tonic::async_trait]
 impl Kind for v1::Access {
-    const SINCE: Format = Format::V3;
-
-    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+    fn check(&self, _: &ServiceContext) -> Result<(), Status> {
         let issuer = self.spec.as_ref().and_then(|spec| spec.issuer.as_ref());
-        kind::refuse(quorus_language::access_problems(self).into_iter().chain(issuer.into_iter().flat_map(issuer_problems)).collect())?;
-        let Some(issuer) = issuer else { return Ok(()) };
-        let extension = issuer.rules.iter().find_map(|rule| Formula::compile(&rule.when, &[quorus_language::CLAIMS]).ok()?.extension());
-        check_extension(context, extension).await?;
-        let Some(field) = field_of_format_4(issuer) else { return Ok(()) };
-        require_format(context, Format::V4, &format!("the field `{field}` can be used")).await
+        kind::refuse(quorus_language::access_problems(self).into_iter().chain(issuer.into_iter().flat_map(issuer_problems)).collect())
     }
 
     fn command(key: &Key, definition: Option<Self>, principal: &Principal) -> Result<SystemCommand, Status> {
@@ -241,7 +229,6 @@ async fn change_access(
     entry: Option<Entry>,
     principal: Option<v1::Principal>,
 ) -> Result<(bool, u64), Status> {
-    require_format(context, Format::V3, "access rules can be stored").await?;
     kind::carry_out(context, request_context, &command(name, entry, &from_proto::principal(principal))).await
 }
 
@@ -266,17 +253,6 @@ fn issuer_problems(issuer: &v1::TokenIssuer) -> Vec<(String, String)> {
         ("other_audiences", issuer.other_audiences.iter().any(String::is_empty).then(|| "an entry is empty".to_owned())),
     ];
     problems.into_iter().filter_map(|(field, what)| Some((format!("spec.issuer.{field}"), what?))).collect()
-}
-
-/// A field of an issuer that is set, and that older programs would ignore.
-fn field_of_format_4(issuer: &v1::TokenIssuer) -> Option<&'static str> {
-    let fields = [
-        ("console_client_id", !issuer.console_client_id.is_empty()),
-        ("other_audiences", !issuer.other_audiences.is_empty()),
-        ("trust_email", issuer.trust_email),
-        ("keys", !issuer.keys.is_empty()),
-    ];
-    fields.into_iter().find_map(|(field, is_set)| is_set.then_some(field))
 }
 
 /// Refuses the definition of an API key if it has mistakes.

@@ -8,10 +8,7 @@ use quorus_node_base::{
     trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
 };
 use quorus_node_request::wire::{RequestContext, SameName, errors, errors::reason, to_proto};
-use quorus_node_state::{
-    formats::Format,
-    system::{ClusterInfo, RootInfo, SystemCommand, TrustChange},
-};
+use quorus_node_state::system::{ClusterInfo, RootInfo, SystemCommand, TrustChange};
 use quorus_proto::v1::{self, trust_service_server::TrustService};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Request, Response, Status};
@@ -128,9 +125,7 @@ impl Api {
     /// What group 0 records about the cluster, read after a read barrier.
     pub(crate) async fn latest(&self) -> Result<std::sync::Arc<ClusterInfo>, Status> {
         self.context.port.read_barrier().await?;
-        let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
-        errors::check_format("connections can be encrypted", Format::V3, cluster.format)?;
-        Ok(cluster)
+        self.context.system.cluster().ok_or_else(|| errors::no_leader(0))
     }
 
     pub(crate) async fn change_trust(&self, request_context: &RequestContext, change: TrustChange) -> Result<bool, Status> {

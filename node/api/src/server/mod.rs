@@ -9,6 +9,7 @@ mod lanes;
 mod reflection;
 mod routes;
 mod transport;
+mod unserved;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -39,7 +40,7 @@ use tower::{Layer as _, util::BoxCloneSyncService};
 
 use crate::{
     Prober, Workers,
-    server::{marks::ShareMarks, misdirected::RefuseMisdirected, tls_required::RequireTls},
+    server::{marks::ShareMarks, misdirected::RefuseMisdirected, tls_required::RequireTls, unserved::RequireServedFormat},
 };
 
 /// HTTP/2 windows of a stream and of a connection, in bytes. One payload of the largest size must
@@ -155,7 +156,8 @@ pub fn in_process(
     draining: &CancellationToken,
 ) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
     let allowed = CheckAccess(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api, draining).prepare()));
-    BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(WriteCalls(api.audit.clone()).layer(BoundCostly.layer(allowed))))
+    let audited = WriteCalls(api.audit.clone()).layer(BoundCostly.layer(allowed));
+    BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(RequireServedFormat(api.system.clone()).layer(audited)))
 }
 
 impl Server {
@@ -193,6 +195,7 @@ impl Server {
             .layer(MeasureRpcs)
             .layer(RequireTls(api.trust.clone()))
             .layer(RefuseMisdirected::of(&cluster_id, api.node_id))
+            .layer(RequireServedFormat(api.system.clone()))
             // The layers between `WriteCalls` and `AttributeCalls` identify the sender, and may refuse the
             // request.
             .layer(WriteCalls(api.audit.clone()))

@@ -7,10 +7,7 @@ use prost::Message as _;
 use quorus_engine::Timestamp;
 use quorus_node_request::definitions::notifier::{Notifier, event_of};
 use quorus_node_service::ServiceContext;
-use quorus_node_state::{
-    formats::Format,
-    system::{ResourceBook, SystemCommand, notice_entry},
-};
+use quorus_node_state::system::{ResourceBook, SystemCommand, notice_entry};
 use quorus_proto::log::{ChangeResource, Notice, NoticeCause, NoticeSubject};
 use serde_json::Value;
 use tonic::Status;
@@ -39,7 +36,7 @@ pub(crate) struct Alarm {
 /// If group 0 has no leader that can be reached.
 pub(crate) async fn raise(context: &ServiceContext, alarm: &Alarm) -> Result<(), Status> {
     let book = context.system.resources();
-    if book.notifiers.is_empty() || context.system.format() < Format::V3 {
+    if book.notifiers.is_empty() {
         return Ok(());
     }
     for notice in notices(&book, alarm) {

@@ -13,7 +13,7 @@ use quorus_node_request::{
     wire::from_proto,
 };
 use quorus_node_service::ServiceContext;
-use quorus_node_state::{formats::Format, system::ScheduleKey};
+use quorus_node_state::system::ScheduleKey;
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, NoticeCause, NoticeSubject, StoredSchedule},
     v1::Schedule,
@@ -35,9 +35,6 @@ pub(super) async fn note(
     state: &StoredSchedule,
     decision: &mut DecideFirings,
 ) -> bool {
-    if context.system.format() < Format::V3 {
-        return true;
-    }
     for firing in decision.updates.iter_mut().chain(&mut decision.firings).filter(|firing| is_missing(definition, firing)) {
         firing.missing = true;
         metrics::counter!(names::SCHEDULE_MISSING).increment(firing.count);
@@ -67,9 +64,6 @@ pub(super) async fn note(
 /// The name of the maintenance that mutes a missing run. It is under way now, or it was at the first and the last nominal
 /// time of the firing, which may be found only after an outage.
 fn muted_by(context: &ServiceContext, key: &ScheduleKey, definition: &Definition, firing: &Firing) -> Option<String> {
-    if context.system.format() < Format::V4 {
-        return None;
-    }
     let book = context.system.objectives();
     let at = |time: Timestamp| book.muted_by(&key.namespace, &definition.run.workflow, time);
     let first = from_proto::time(firing.scheduled_at.as_ref()?);

@@ -264,7 +264,7 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
             Ok::<_, HookError>(events(definition.format, definition.per, &post))
         })
         .await?;
-    let poster = sender.filter(|_| context.system.format() >= quorus_node_state::formats::Format::V5).unwrap_or_default();
+    let poster = sender.unwrap_or_default();
     let principal = Some(quorus_proto::v1::Principal { poster, ..state.applied_by.map(to_proto::stored_principal).unwrap_or_default() });
     let owner = Owner { namespace, name, principal: principal.as_ref() };
     let outcomes = match read {

@@ -5,10 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry};
 
-use quorus_node_state::{
-    formats::Format,
-    system::{ClusterInfo, NodeState, PlacementInfo},
-};
+use quorus_node_state::system::{ClusterInfo, NodeState, PlacementInfo};
 use quorus_raft::{GroupId, NodeId};
 
 /// The preferred leader of each shard that has one. `answers` tells whether a node answers: if none does in
@@ -18,10 +15,7 @@ pub fn preferred_leaders(cluster: &ClusterInfo, answers: impl Fn(NodeId) -> bool
         cluster.groups().map(|(shard, placement)| (shard, candidates(cluster, placement, &answers))).collect();
     let first = candidates.iter().filter_map(|(shard, nodes)| Some((*shard, *nodes.first()?)));
     let mut leaders: BTreeMap<GroupId, NodeId> = first.collect();
-    // Programs that read only older formats prefer the replica with the lowest number.
-    if cluster.format >= Format::V3 {
-        while even_out(&candidates, &mut leaders) {}
-    }
+    while even_out(&candidates, &mut leaders) {}
     leaders
 }
 
@@ -102,7 +96,7 @@ mod tests {
 
     fn cluster(nodes: u64, shards: u32) -> ClusterInfo {
         let nodes = (1..=nodes).map(|node| (node, NodeInfo::default())).collect();
-        ClusterInfo { format: Format::V3, ..first_cluster("c", nodes, shards, 3) }
+        first_cluster("c", nodes, shards, 3)
     }
 
     fn loads(cluster: &ClusterInfo) -> Vec<usize> {
@@ -172,13 +166,5 @@ mod tests {
         assert_eq!(regions(&cluster, "us"), ["eu".to_owned()].into());
         cluster.drained_regions.insert("us".to_owned(), Default::default());
         assert_eq!(regions(&cluster, ""), ["eu".to_owned()].into());
-    }
-
-    #[test]
-    fn older_programs_prefer_the_same_leaders() {
-        let cluster = ClusterInfo { format: Format::V2, ..cluster(3, 8) };
-        for (shard, leader) in preferred_leaders(&cluster, |_| true) {
-            assert_eq!(leader, cluster.placements[&shard].replicas.values().next().unwrap().node);
-        }
     }
 }

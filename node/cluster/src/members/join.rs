@@ -188,8 +188,6 @@ impl Joining<'_> {
                     Ok(Err(status)) if is_final(status.code()) => {
                         let reason = if status.message().starts_with(NO_GRPC) {
                             "it is the HTTP port of a node, or no node at all; --join needs the port for gRPC, by default 7401".to_owned()
-                        } else if status.code() == Code::Unimplemented {
-                            "it runs an older quorusd, which can't add nodes; upgrade the cluster first".to_owned()
                         } else {
                             status.message().to_owned()
                         };
@@ -276,7 +274,9 @@ impl Registrar {
             return Ok(JoinResponse { cluster_id: cluster.cluster_id.clone(), ..JoinResponse::default() });
         }
         let refused = |reason, message: String| errors::status(Code::FailedPrecondition, reason, message);
-        errors::check_format("nodes can join", Format::V3, cluster.format)?;
+        if !cluster.format.is_served() {
+            return Err(errors::format_not_served(cluster.format));
+        }
         if !formats.contains(&cluster.format.number()) {
             let message = format!("the cluster uses {}, which this quorusd can't read: start a newer one", cluster.format);
             return Err(refused(reason::FORMAT_NOT_ACTIVE, message));

@@ -18,10 +18,7 @@ use quorus_node_base::{
     trust,
     trust::{FROM_FILES, JoinToken, Security, Trust, hash_of_secret},
 };
-use quorus_node_state::{
-    formats::Format,
-    system::{Certified, ClusterInfo, RootInfo, SystemCommand, SystemPort, SystemStore, TrustChange, TrustInfo},
-};
+use quorus_node_state::system::{Certified, ClusterInfo, RootInfo, SystemCommand, SystemPort, SystemStore, TrustChange, TrustInfo};
 use quorus_proto::peer::{ShareTrustRequest, ShareTrustResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
 use tokio_util::sync::CancellationToken;
@@ -89,7 +86,7 @@ impl Keeper {
                 loop {
                     let cluster = record.borrow_and_update().clone();
                     let mut pause = if keeper.trust.progress().0 == 0 { LOOK_FOR_ADOPTION } else { LOOK_AGAIN };
-                    if let Some(cluster) = cluster.filter(|cluster| cluster.format >= Format::V3 && cluster.nodes.contains_key(&keeper.me))
+                    if let Some(cluster) = cluster.filter(|cluster| cluster.nodes.contains_key(&keeper.me))
                         && let Err(error) = keeper.keep(&cluster).await
                     {
                         pause = LOOK_AGAIN;

@@ -6,10 +6,7 @@ use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Durat
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorus_node_base::{crash_point, crash_point::CrashPoint, tasks::Restartable};
-use quorus_node_state::{
-    formats::Format,
-    system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
-};
+use quorus_node_state::system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore};
 use quorus_raft::{Group, GroupId, Host, NodeId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -73,7 +70,7 @@ impl Mover {
     /// Begins the next step of each group that this node leads. Returns false if nothing is to do.
     fn look(&self, stop: &CancellationToken) -> bool {
         let (inner, mut changes) = (&self.inner, false);
-        let Some(cluster) = inner.system.cluster().filter(|cluster| cluster.format >= Format::V3) else { return false };
+        let Some(cluster) = inner.system.cluster() else { return false };
         for group in inner.host.groups().into_iter().filter(|group| group.leadership().borrow().here) {
             let id = group.id();
             if !inner.busy.lock().insert(id) {
@@ -112,12 +109,8 @@ impl Mover {
         let wanted = if group.id() == SYSTEM_GROUP {
             Wanted::of_system(cluster, &status, |node| match liveness.silent_since(node) {
                 Some(since) if since.elapsed() >= *repair_after => Contact::Lost,
-                _ if node == *me => Contact::Answers,
-                _ => match liveness.seen(node) {
-                    Some(seen) if seen.support.reads(Format::V6) => Contact::Answers,
-                    Some(_) => Contact::AnswersAsOlder,
-                    None => Contact::Silent,
-                },
+                _ if node == *me || liveness.seen(node).is_some() => Contact::Answers,
+                _ => Contact::Silent,
             })
         } else {
             Wanted::of_shard(cluster.placements.get(&group.id())?)

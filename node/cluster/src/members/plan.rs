@@ -263,7 +263,7 @@ impl<'a> Plan<'a> {
             } else if to.is_none() && !gives_up {
                 Some(self.missing_node(&taken))
             } else if gives_up && !staying.iter().any(is_verified) {
-                Some("another node to read all of its replica, which needs version 0.5.0 or later".to_owned())
+                Some("another node to read all of its replica".to_owned())
             } else {
                 None
             };

@@ -8,10 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_node_base::{crash_point, crash_point::CrashPoint, tasks::Restartable};
-use quorus_node_state::{
-    formats::Format,
-    system::{ClusterInfo, MembersChange, NodeState, Place, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
-};
+use quorus_node_state::system::{ClusterInfo, MembersChange, NodeState, Place, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore};
 use quorus_raft::{GroupId, GroupStatus, Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
@@ -78,9 +75,6 @@ impl Planner {
 
     /// All moves of replicas that have begun, or will, as far as this node knows.
     pub fn moves(&self, cluster: &ClusterInfo) -> Vec<Move> {
-        if cluster.format < Format::V3 {
-            return Vec::new();
-        }
         moves(cluster, |node| self.health(node), self.inner.rules)
     }
 
@@ -152,7 +146,7 @@ impl Planner {
                         planner.observe(&cluster, host);
                     }
                     let leads = host.group(SYSTEM_GROUP).filter(|group| group.leadership().borrow().here);
-                    let Some((group, cluster)) = leads.zip(system.cluster().filter(|cluster| cluster.format >= Format::V3)) else {
+                    let Some((group, cluster)) = leads.zip(system.cluster()) else {
                         continue;
                     };
                     let voters: Vec<NodeId> = group.status().voters.into_iter().map(|(_, node)| node).collect();

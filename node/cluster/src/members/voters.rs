@@ -19,8 +19,6 @@ const VOTERS_FEW: usize = 3;
 pub(super) enum Contact {
     /// The node answers.
     Answers,
-    /// The node answers, and has a version before 0.5.0. After a start, it is not ready while fewer than five nodes vote.
-    AnswersAsOlder,
     /// The node does not answer, but may come back.
     Silent,
     /// The node has not answered for `repair_after`.
@@ -36,9 +34,8 @@ pub(super) fn choose(cluster: &ClusterInfo, current: &BTreeSet<NodeId>, contact:
     let staying = cluster.nodes.iter().filter(|(_, node)| node.state != NodeState::Removing).map(|(node, _)| *node);
     let (layout, staying) = (Layout::of(cluster), staying.collect::<Vec<_>>());
     let (lost, alive): (Vec<NodeId>, Vec<NodeId>) = staying.iter().partition(|node| contact(**node) == Contact::Lost);
-    let has_older = alive.iter().any(|node| contact(*node) == Contact::AnswersAsOlder);
     let enough = match staying.len().min(VOTERS_MAX) {
-        VOTERS_MAX if !has_older && few_survive_more(&layout, &staying) => VOTERS_FEW,
+        VOTERS_MAX if few_survive_more(&layout, &staying) => VOTERS_FEW,
         even if even % 2 == 0 => even.saturating_sub(1),
         odd => odd,
     };
@@ -128,7 +125,6 @@ mod tests {
         assert_eq!(voters(&uneven, &[1, 2, 3], &[], Contact::Lost), [1, 4, 5]);
         assert_eq!(voters(&uneven, &all, &[1], Contact::Silent), [2, 4, 5], "a silent node loses its vote first");
         assert_eq!(voters(&uneven, &[1, 4, 5], &[5], Contact::Lost), [1, 2, 4], "an outage does not change the number");
-        assert_eq!(voters(&uneven, &[1, 4, 5], &[2], Contact::AnswersAsOlder), all, "an older node would never be ready");
     }
 
     #[test]

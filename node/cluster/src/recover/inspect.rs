@@ -49,7 +49,7 @@ pub struct Inspection {
     /// The groups whose split has not ended, as group 0 has recorded them.
     #[serde(default)]
     pub new_groups: BTreeSet<GroupId>,
-    /// The number of shards. 0 from a program before format 4, whose groups have one shard each.
+    /// The number of shards.
     #[serde(default)]
     pub shard_count: u32,
     /// The replicas in the folder.
@@ -69,7 +69,7 @@ pub struct Replica {
     pub nodes: BTreeMap<ReplicaId, NodeId>,
     /// True if the replica has applied another log entry than its leader had.
     pub differs: bool,
-    /// The number of shards that the state has. 0 from a program before format 4.
+    /// The number of shards that the state has.
     #[serde(default)]
     pub shard_count: u32,
     /// The new groups of the splits that are in the log, and not applied yet.
@@ -97,7 +97,7 @@ pub struct End {
 /// A run that changed shortly before the end of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatestRun {
-    /// The shard of the run. 0 from a program before format 4.
+    /// The shard of the run.
     #[serde(default)]
     pub shard: ShardId,
     /// Namespace of the run.

@@ -190,8 +190,8 @@ fn check_folders(found: &[Inspection], record: &Inspection) -> anyhow::Result<()
         );
         ensure!(nodes.insert(*node), "two data folders of node {node} are given: use only the latest one, with which the node ran last");
         ensure!(
-            *reads_format >= Format::V3.number(),
-            "the program on node {node} can't record that nodes are lost: install this release there, and inspect the folder again"
+            Format::from_number(*reads_format).is_served(),
+            "the program on node {node} is too old: install this release there, and inspect the folder again"
         );
     }
     Ok(())

@@ -71,14 +71,13 @@ async fn propose_next(recovery: &Recovery, port: &SystemPort, system: &SystemSto
         port.read_barrier().await?;
     }
     let Some(cluster) = knows_lost(system, recovery) else { return Ok(()) };
-    // Formats before 3 can't store that nodes are lost.
-    let command = if cluster.format < Format::V3 {
-        SystemCommand::ActivateFormat(Format::V3)
+    // The finalizer would wait for the lost nodes. The plan has checked that all others read this format.
+    let command = if !cluster.format.is_served() {
+        SystemCommand::ActivateFormat(Format::OLDEST_SERVED)
     } else if recovery.holds && cluster.held.is_none() {
         SystemCommand::ChangeHold(HoldChange::Hold { principal: Principal::default(), reason: HELD_FOR_RECOVERY.to_owned() })
     } else {
-        let lost_since_ms = recovery.lost_since_ms.filter(|_| cluster.format >= Format::V6);
-        SystemCommand::ChangeMembers(MembersChange::Recover(Recovery { lost_since_ms, ..recovery.clone() }))
+        SystemCommand::ChangeMembers(MembersChange::Recover(recovery.clone()))
     };
     port.propose(&command).await.map(drop)
 }

@@ -51,7 +51,10 @@ impl Restoring<'_> {
         let loaders = self.loading.load(sources).await?;
         tell("looks for what is in doubt".to_owned());
         let system = SystemStore::open(disk.clone())?;
-        let old = system.cluster().ok_or_else(|| RestoreError::Group { group: SYSTEM_GROUP, reason: "it knows no cluster".to_owned() })?;
+        let mut batch = Batch::new();
+        // Only a served format counts the restore, which protects the steps that are executed at most once.
+        let old = system.activate_restored(self.clock.now(), &mut batch)?;
+        let old = old.ok_or_else(|| RestoreError::Group { group: SYSTEM_GROUP, reason: "it knows no cluster".to_owned() })?;
         let mut report = doubt::report(disk, 1..=old.shard_count)?;
         report.source = archive.url().to_owned();
         (report.mark, report.mark_time_ms, report.restored_at_ms) = (mark, time_of(mark).0, self.clock.now().0);
@@ -66,7 +69,6 @@ impl Restoring<'_> {
         let withdrawn = withdrawals(&system.access(), &latest.access);
         protection::report(&latest, &withdrawn, cluster.trust.security, &mut report);
 
-        let mut batch = Batch::new();
         for (group, loader) in loaders {
             // The replicas of group 0 have the numbers of their nodes.
             let replica = cluster.replica_on(group, identity.node_id).map_or(identity.node_id, |(replica, _)| replica);
@@ -196,20 +198,18 @@ fn renewed(old: &ClusterInfo, groups: impl Iterator<Item = GroupId>, identity: &
 
 #[cfg(test)]
 mod tests {
-    use quorus_node_state::formats::Format;
-
     use super::*;
     use crate::bootstrap::first_cluster;
 
     #[test]
     fn the_new_cluster_has_one_node_and_gives_no_number_again() {
         let nodes = [1, 2, 3].map(|node| (node, NodeInfo::default()));
-        let old = ClusterInfo { format: Format::V3, era: 1, ..first_cluster("old", nodes.into(), 4, 3) };
+        let old = ClusterInfo { era: 1, ..first_cluster("old", nodes.into(), 4, 3) };
         let highest = *old.placements.values().flat_map(|placement| placement.replicas.keys()).max().unwrap();
         let identity = Identity { node_id: 1, incarnation: "i".to_owned(), cluster_id: Some("new".to_owned()) };
         let new = renewed(&old, 1..=4, &identity, "host:1", Switch::default());
         assert_eq!((new.cluster_id.as_str(), new.era, new.nodes.len(), new.last_node), ("new", 2, 1, 3));
-        assert!(new.held.is_some() && new.format == Format::V3 && new.shard_count == 4);
+        assert!(new.held.is_some() && new.shard_count == 4);
         for placement in new.placements.values() {
             assert!(placement.replicas.keys().all(|replica| *replica > highest) && placement.replicas.len() == 1);
         }

@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use quorus_engine::Timestamp;
 use quorus_node_state::{
-    formats::Format,
     store::{ShardStore, StoreError, definition::sweep},
     system::{FlowCommand, SYSTEM_GROUP, SystemCommand},
 };
@@ -28,9 +27,6 @@ enum Left {
 
 /// `erasure` is the time of the erasure. The groups must have applied all that was committed before it.
 pub(super) async fn delete(upkeep: &Upkeep, groups: &[Group], erasure: Timestamp) -> Result<(), String> {
-    if upkeep.system.format() < Format::V6 {
-        return Ok(());
-    }
     let damaged = |error: StoreError| format!("it has damaged data, which must be repaired first ({error})");
     let (mut before, mut progressed) = (Vec::new(), Instant::now());
     // The leaders may work for a later erasure already.

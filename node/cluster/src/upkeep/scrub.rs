@@ -1,11 +1,11 @@
 //! Reads all data of this node again and again, and begins the repair of what can't be read.
 //!
-//! From format 6 on, the progress is stored, so that a node that restarts often gets through, too.
+//! The progress is stored, so that a node that restarts often gets through, too.
 
 use std::time::Duration;
 
 use quorus_node_base::{folder::identity, observe::names};
-use quorus_node_state::{formats::Format, system::SYSTEM_GROUP};
+use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::disk::{
     Batch, Disk, Table,
     scrub::{Piece, Position},
@@ -51,11 +51,9 @@ impl Progress {
     }
 
     fn store(&self, upkeep: &Upkeep) {
-        if upkeep.system.format() >= Format::V6 {
-            let mut batch = Batch::new();
-            batch.put(Table::Meta, identity::key(KEY), self.encode());
-            upkeep.host.write_later(batch);
-        }
+        let mut batch = Batch::new();
+        batch.put(Table::Meta, identity::key(KEY), self.encode());
+        upkeep.host.write_later(batch);
     }
 
     fn encode(&self) -> Vec<u8> {

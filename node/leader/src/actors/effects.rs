@@ -314,8 +314,8 @@ impl Effects<'_> {
         else {
             return Ok(None);
         };
-        task.has_journal = self.format >= Format::V5;
-        task.format = if self.format >= Format::V6 { self.format.number() } else { 0 };
+        task.has_journal = true;
+        task.format = self.format.number();
         task.journal = self.journal(&name.attempt.step)?;
         if let Some(undone) = name.attempt.step.undoes() {
             task.undo = self.journal(&undone)?.into_iter().filter(|entry| !entry.undo.is_empty()).collect();

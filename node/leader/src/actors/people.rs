@@ -50,7 +50,6 @@ pub(super) fn check_distinct(
             behind,
             era: 0,
             restores: 0,
-            format: system.format().number(),
             last_lines: &|_, _| None,
             refuses_child: &|_, _| None,
             is_cost: &|_| false,

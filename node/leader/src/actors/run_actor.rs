@@ -28,7 +28,6 @@ use quorus_engine::{
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
-    formats::Format,
     limits::Meter,
     store::{ShardStore, StoreError},
 };
@@ -180,8 +179,7 @@ impl RunState {
         }
         if !turn.batches.is_empty() {
             turn.crash_point(CrashPoint::LeaseDecided, CrashPoint::OutcomeDecided);
-            let format = self.with.context.system.format();
-            let records = turn.batches.iter_mut().map(|batch| batch.record(&self.with.key, format)).collect();
+            let records = turn.batches.iter_mut().map(|batch| batch.record(&self.with.key)).collect();
             // An error ends the run actor and with it the leadership. Records that are under way may still commit. Only
             // when a new epoch is open is it certain which of them did. The requests are dropped, which answers them
             // with "unknown".
@@ -267,7 +265,7 @@ impl RunState {
                     Err(refusal) => return Ok(Err(refusal)),
                 };
                 // A resume that changes nothing is stored, too. Otherwise its repetition would undo a later pause.
-                if let Some(run) = self.run.as_ref().filter(|_| changed || self.with.context.system.format() >= Format::V6) {
+                if let Some(run) = &self.run {
                     let batch = turn.batch_of(uid, run.head().seq);
                     if !changed {
                         batch.request_time_ms = Some(self.with.context.clock.now().0);
@@ -341,7 +339,6 @@ impl RunState {
             behind: &behind,
             era: context.system.era(),
             restores: context.system.restores(),
-            format: context.system.format().number(),
             last_lines: &|step, attempt| context.dispatcher.last_lines(run.info().uid, step, attempt),
             refuses_child: &|workflow, input| context.plans.refusal(&context.system, (&run.info().namespace, workflow), input),
             is_cost: &|unit| context.dispatcher.is_cost(unit),
@@ -386,7 +383,7 @@ impl RunState {
                 .notices
                 .extend(told.map(|told| told.notices(run, &decision.events, &self.with.context.system.objectives())).unwrap_or_default());
             batch.notices.extend(super::notices::for_triggers(&self.with.context.system, run, &decision.events));
-            turn.bytes += batch.encode(&decision.events, self.with.context.system.format());
+            turn.bytes += batch.encode(&decision.events);
             batch.events.extend(decision.events);
         }
         Ok(true)

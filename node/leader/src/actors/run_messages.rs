@@ -28,7 +28,7 @@ pub trait RunMessages: Send + Sync {
     /// If it is unknown whether the run has begun to undo it.
     async fn compensate_child(&self, message: peer::CompensateChildRequest) -> Result<peer::CompensateChildResponse, Status>;
 
-    /// Says what has become of a run. Not before format 4.
+    /// Says what has become of a run.
     ///
     /// # Errors
     /// If the leader of its shard does not answer.

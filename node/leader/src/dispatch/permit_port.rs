@@ -12,7 +12,6 @@ use quorus_engine::{Millis, Timestamp};
 use quorus_node_base::clock::Clock;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, to_proto};
 use quorus_node_state::{
-    formats::Format,
     limits::{
         BreakerChanges, BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse,
         LoweredBy, NodeReport, PermitGroup, Reservations,
@@ -63,15 +62,7 @@ struct Inner {
     dispatcher: Dispatcher,
     clock: Arc<dyn Clock>,
     born: Instant,
-    coordinator: Mutex<Option<(Tenure, LimitCoordinator)>>,
-}
-
-/// What a coordinator was created for. If this changes, a new coordinator replaces it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Tenure {
-    term: Term,
-    /// True if group 0 can store reservations of tokens.
-    reserves: bool,
+    coordinator: Mutex<Option<(Term, LimitCoordinator)>>,
 }
 
 /// The state of the budgets of some limits, as group 0 has it.
@@ -264,31 +255,31 @@ impl PermitPort {
         }
     }
 
-    /// Group 0, and the tenure that its coordinator must have. Fails unless this node leads group 0, and a quorum
+    /// Group 0, and the term that its coordinator must have. Fails unless this node leads group 0, and a quorum
     /// acknowledged that lately.
-    fn tenure(&self) -> Result<(Group, Tenure), Status> {
+    fn led_term(&self) -> Result<(Group, Term), Status> {
         let inner = &*self.inner;
         let group = inner.host.group(SYSTEM_GROUP).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
         let leadership = *group.leadership().borrow();
         if !leadership.here || !group.quorum_acked_within(inner.dispatcher.times().election_max) {
             return Err(errors::no_leader(SYSTEM_GROUP));
         }
-        Ok((group, Tenure { term: leadership.term, reserves: inner.system.format() >= Format::V4 }))
+        Ok((group, leadership.term))
     }
 
-    /// Creates the coordinator of the current tenure, unless it exists.
+    /// Creates the coordinator of the current term, unless it exists.
     async fn start_coordinator(&self) -> Result<(), Status> {
         let inner = &*self.inner;
         let no_leader = || errors::no_leader(SYSTEM_GROUP);
-        let (group, tenure) = self.tenure()?;
-        let is_current = |coordinator: &Option<(Tenure, LimitCoordinator)>| coordinator.as_ref().is_some_and(|(of, _)| *of == tenure);
+        let (group, term) = self.led_term()?;
+        let is_current = |coordinator: &Option<(Term, LimitCoordinator)>| coordinator.as_ref().is_some_and(|(of, _)| *of == term);
         if is_current(&inner.coordinator.lock()) {
             return Ok(());
         }
         // After the barrier, this replica has all reservations of earlier coordinators.
         group.read_barrier().await.map_err(|_| no_leader())?;
         let mut coordinator = inner.coordinator.lock();
-        if is_current(&coordinator) || self.tenure()?.1 != tenure {
+        if is_current(&coordinator) || self.led_term()?.1 != term {
             return Ok(());
         }
         let shards = inner.system.cluster().map(|cluster| cluster.shard_count).ok_or_else(no_leader)?;
@@ -298,7 +289,7 @@ impl PermitPort {
         let now = Millis::of(inner.born.elapsed());
         let own_time = |time: Timestamp| Millis(now.0.saturating_add(u64::try_from(time.0.saturating_sub(wall.0)).unwrap_or(0)));
         let [stored, breakers] = inner.system.buckets_and_breakers().map_err(|error| errors::internal(&error))?;
-        let reserved = tenure.reserves.then(|| stored.into_iter().map(|(limit, full_at)| (limit, own_time(full_at))).collect());
+        let reserved = stored.into_iter().map(|(limit, full_at)| (limit, own_time(full_at))).collect();
         let times = CoordinatorTimes {
             settle: Millis::of(times.election_max * 2 + ANSWERS_WITHIN),
             quiet: Millis::of(times.lease.mul_f64(1.1) + times.election_max * 2 + ANSWERS_WITHIN),
@@ -306,50 +297,48 @@ impl PermitPort {
         let mut new = LimitCoordinator::new(times, now, shards, reserved);
         let kept = |(limit, until): (LimitRef, Timestamp)| (limit, (wall < until.plus(HALF_OPEN_KEPT)).then(|| own_time(until)));
         new.take_over_breakers(breakers.into_iter().map(kept).collect());
-        *coordinator = Some((tenure, new));
+        *coordinator = Some((term, new));
         Ok(())
     }
 
     /// Calls `act` with the coordinator, and sends its new reservations and changed breakers to group 0. Fails unless
     /// this node runs the current coordinator.
     fn with_coordinator<T>(&self, act: impl FnOnce(Millis, &mut LimitCoordinator) -> T) -> Result<T, Status> {
-        let (group, tenure) = self.tenure()?;
+        let (group, term) = self.led_term()?;
         let mut coordinator = self.inner.coordinator.lock();
-        let (_, coordinator) = coordinator.as_mut().filter(|(of, _)| *of == tenure).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
+        let (_, coordinator) = coordinator.as_mut().filter(|(of, _)| *of == term).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
         let now = Millis::of(self.inner.born.elapsed());
         let result = act(now, coordinator);
         if let Some(reservations) = coordinator.begin_reserving(now) {
-            quorus_tasks::short("reservation", self.clone().reserve(group.clone(), tenure, reservations));
+            quorus_tasks::short("reservation", self.clone().reserve(group.clone(), term, reservations));
         }
-        match coordinator.begin_storing(now) {
-            Some(_) if self.inner.system.format() < Format::V6 => coordinator.end_storing(BreakerChanges::new()),
-            Some(changes) => drop(quorus_tasks::short("breakers", self.clone().store_breakers(group, tenure, changes))),
-            None => {}
+        if let Some(changes) = coordinator.begin_storing(now) {
+            quorus_tasks::short("breakers", self.clone().store_breakers(group, term, changes));
         }
         Ok(result)
     }
 
     /// Stores reservations in group 0, and tells the coordinator the result.
-    async fn reserve(self, group: Group, tenure: Tenure, reservations: Reservations) {
+    async fn reserve(self, group: Group, term: Term, reservations: Reservations) {
         let inner = &*self.inner;
         let (now, wall) = (Millis::of(inner.born.elapsed()), inner.clock.now());
         let buckets = reservations.iter().map(|(limit, full_at)| (limit.clone(), wall.plus(Millis(full_at.0.saturating_sub(now.0)))));
         let command = SystemCommand::Flow(FlowCommand::ReserveTokens { buckets: buckets.collect() });
-        let is_stored = group.propose(tenure.term, command.encode(wall, inner.system.format())).await.is_ok();
-        if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == tenure) {
+        let is_stored = group.propose(term, command.encode(wall, inner.system.format())).await.is_ok();
+        if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == term) {
             coordinator.end_reserving(if is_stored { reservations } else { Reservations::new() });
         }
     }
 
     /// Stores changes of breakers in group 0, and tells the coordinator the result.
-    async fn store_breakers(self, group: Group, tenure: Tenure, changes: BreakerChanges) {
+    async fn store_breakers(self, group: Group, term: Term, changes: BreakerChanges) {
         let inner = &*self.inner;
         let (now, wall) = (Millis::of(inner.born.elapsed()), inner.clock.now());
         let wall_time = |time: Millis| wall.plus(Millis(time.0.saturating_sub(now.0)));
         let breakers = changes.iter().map(|(limit, open_until)| (limit.clone(), open_until.map(wall_time))).collect();
         let command = SystemCommand::Flow(FlowCommand::StoreBreakers { breakers });
-        let is_stored = group.propose(tenure.term, command.encode(wall, inner.system.format())).await.is_ok();
-        if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == tenure) {
+        let is_stored = group.propose(term, command.encode(wall, inner.system.format())).await.is_ok();
+        if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == term) {
             coordinator.end_storing(if is_stored { BreakerChanges::new() } else { changes });
         }
     }

@@ -90,11 +90,6 @@ impl LedShard {
         self.inner.definitions.lock().clear();
     }
 
-    /// The active format of stored data.
-    pub(crate) fn format(&self) -> quorus_node_state::formats::Format {
-        self.system.format()
-    }
-
     /// Appends a record in this leadership's term, and waits until this node has applied it.
     pub async fn propose(&self, record: log::Record) -> Result<Option<RecordAnswer>, ProposeError> {
         let record = self.system.encode_record(log::Record { term: self.term, shard_offset: self.shard - self.group.id(), ..record });
@@ -104,8 +99,7 @@ impl LedShard {
 
     /// Makes all later leaders of the group wait for this revision of group 0. Returns false if that may have failed.
     pub async fn require_revision(&self, needed_revision: u64) -> bool {
-        self.format() < quorus_node_state::formats::Format::V6
-            || self.propose(log::Record { needed_revision, ..log::Record::default() }).await.is_ok()
+        self.propose(log::Record { needed_revision, ..log::Record::default() }).await.is_ok()
     }
 
     /// Asks a quorum whether this leadership still stands. Only if it returns true may a caller

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Formula, FormulaTemplate, newer_extension};
+use quorus_engine::{Formula, FormulaTemplate};
 use quorus_language::Problem;
 use quorus_proto::v1::{
     AlertUnit, ConflictPolicy, EventFormat, EventRun, EventSignal, ReusePolicy, SecretSource, Template, Trigger, TriggerAuth, TriggerSpec,
@@ -33,8 +33,6 @@ pub struct Definition {
     /// The run that an event starts. With a signal: the run to start if there is none to signal.
     pub start: Option<Start>,
     pub signal: Option<Signal>,
-    /// The newest function that an expression calls and that is not one of CEL's standard functions.
-    pub extension: Option<&'static str>,
 }
 
 /// Where the events of a trigger come from.
@@ -136,7 +134,7 @@ fn compiled(trigger: &Trigger, stored: bool) -> Result<Definition, Vec<Problem>>
         problems.push(missing("spec", "add `spec: {auth: ..., start: {workflow: ...}}`"));
         return Err(problems);
     };
-    let mut compiler = Compiler { stored, expression_bytes: 0, problems, extension: None };
+    let mut compiler = Compiler { stored, expression_bytes: 0, problems };
     let (format, per) = compiler.format(spec);
     let source = compiler.source(spec);
     let auth = if matches!(source, Source::Posts) { compiler.auth(spec.auth.as_ref()) } else { TriggerAuth::default() };
@@ -164,7 +162,7 @@ fn compiled(trigger: &Trigger, stored: bool) -> Result<Definition, Vec<Problem>>
         }
     };
     if compiler.problems.is_empty() {
-        Ok(Definition { format, per, source, auth, filter, event_id, start, signal, extension: compiler.extension })
+        Ok(Definition { format, per, source, auth, filter, event_id, start, signal })
     } else {
         Err(compiler.problems)
     }
@@ -175,7 +173,6 @@ struct Compiler {
     stored: bool,
     expression_bytes: usize,
     problems: Vec<Problem>,
-    extension: Option<&'static str>,
 }
 
 impl Compiler {
@@ -383,9 +380,7 @@ impl Compiler {
         if source.is_empty() {
             return None;
         }
-        let formula = Formula::compile(source, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
-        self.extension = newer_extension(self.extension, formula.extension());
-        Some(formula)
+        Formula::compile(source, ROOTS).map_err(|problems| self.at(path, problems)).ok()
     }
 
     fn text(&mut self, path: &str, text: &str) -> Option<FormulaTemplate> {
@@ -397,9 +392,7 @@ impl Compiler {
             let counted = resource::count_expressions(path, value, &mut self.expression_bytes);
             counted.map_err(|problems| self.problems.extend(problems)).ok()?;
         }
-        let template = FormulaTemplate::compile(value, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
-        self.extension = newer_extension(self.extension, template.extension());
-        Some(template)
+        FormulaTemplate::compile(value, ROOTS).map_err(|problems| self.at(path, problems)).ok()
     }
 
     fn at(&mut self, path: &str, problems: Vec<Problem>) {

@@ -147,13 +147,11 @@ pub fn no_address(missing: NoAddress) -> Status {
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
-/// Refuses a change that can't be stored yet. `what` says what can be done since format `needed`.
-pub fn check_format<F: PartialOrd + std::fmt::Display>(what: &str, needed: F, active: F) -> Result<(), Status> {
-    if active >= needed {
-        return Ok(());
-    }
-    let message = format!("{what} from {needed} on, and the cluster uses {active}: activate it with `quorus cluster finalize`");
-    Err(status(Code::FailedPrecondition, reason::FORMAT_NOT_ACTIVE, message))
+/// Builds the error of a node that waits for a format in which it serves.
+pub fn format_not_served(active: impl std::fmt::Display) -> Status {
+    let message =
+        format!("the cluster still has {active}, which this version does not serve; `quorus cluster status` says what it waits for");
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
 /// Builds the error for a request that was sent to the wrong cluster.

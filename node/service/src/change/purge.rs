@@ -28,7 +28,7 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
         return Err(errors::status(tonic::Code::FailedPrecondition, errors::reason::RUN_NOT_ENDED, why));
     }
     let retention = &context.retention;
-    let purge = retention.prepare(&store, led, &run).await.map_err(|error| not_removed(&error, led.shard))?;
+    let purge = retention.prepare(&store, &run).await.map_err(|error| not_removed(&error, led.shard))?;
     let answers = retention.remove(led, vec![purge]).await.map_err(|error| not_removed(&error, led.shard))?;
     match answers.first() {
         Some(BatchAnswer::Applied) => {
@@ -44,7 +44,6 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
 fn not_removed(error: &RemoveError, shard: GroupId) -> Status {
     match error {
         RemoveError::Store(_) | RemoveError::Export(_) => errors::internal(error),
-        RemoveError::NeedsFormat => errors::status(tonic::Code::FailedPrecondition, errors::reason::FORMAT_NOT_ACTIVE, error.to_string()),
         RemoveError::Propose(ProposeError::NotLeader { .. }) => errors::no_leader(shard),
         RemoveError::Propose(_) => errors::outcome_unknown(),
     }

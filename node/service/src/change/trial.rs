@@ -43,7 +43,6 @@ impl<'c> Trial<'c> {
             behind: &self.behind,
             era: 0,
             restores: system.restores(),
-            format: system.format().number(),
             last_lines: &|_, _| None,
             refuses_child: &|_, _| None,
             is_cost: &|_| false,

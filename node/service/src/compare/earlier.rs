@@ -3,10 +3,7 @@
 use futures::future::try_join_all;
 use quorus_engine::{RunStatus, RunUid, StepId, StepStatus};
 use quorus_node_request::wire::{RequestContext, errors, from_proto};
-use quorus_node_state::{
-    formats::Format,
-    query::{Condition, Pattern, RunFilter},
-};
+use quorus_node_state::query::{Condition, Pattern, RunFilter};
 use quorus_proto::{MAX_MESSAGE_METADATA, v1};
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 
@@ -49,11 +46,9 @@ impl<'a> EarlierRuns<'a> {
     pub(super) async fn failed_or_repaired(&self, failure_type: &str) -> Result<(Vec<v1::Run>, bool), Status> {
         let failed = Condition::ErrorType { negated: false, any: vec![Pattern::Exact(failure_type.to_owned())] };
         let (mut runs, mut more) = self.list(vec![failed], PRECEDENT_RUNS_MAX).await?;
-        if self.has_format_4() {
-            let (repaired, more_repaired) = self.list(vec![Condition::Repaired(true)], PRECEDENT_RUNS_MAX).await?;
-            runs.extend(repaired);
-            more |= more_repaired;
-        }
+        let (repaired, more_repaired) = self.list(vec![Condition::Repaired(true)], PRECEDENT_RUNS_MAX).await?;
+        runs.extend(repaired);
+        more |= more_repaired;
         runs.sort_by(|a, b| a.run_uid.cmp(&b.run_uid));
         runs.dedup_by(|a, b| a.run_uid == b.run_uid);
         Ok((runs, more))
@@ -118,11 +113,7 @@ impl<'a> EarlierRuns<'a> {
 
     /// The newest runs that meet the conditions, and whether there may be more.
     async fn list(&self, conditions: Vec<Condition>, page_size: u32) -> Result<(Vec<v1::Run>, bool), Status> {
-        let mut filter = RunFilter { namespace: self.namespace.to_owned(), conditions }.and(Condition::DryRun(false));
-        if !self.has_format_4() {
-            // No run has these marks yet, and other nodes may not know the conditions.
-            filter.conditions.retain(|condition| !matches!(condition, Condition::Repaired(false) | Condition::DryRun(false)));
-        }
+        let filter = RunFilter { namespace: self.namespace.to_owned(), conditions }.and(Condition::DryRun(false));
         let message = v1::ListRunsRequest {
             namespace: self.namespace.to_owned(),
             workflow: self.workflow.to_owned(),
@@ -133,10 +124,6 @@ impl<'a> EarlierRuns<'a> {
         // A context of its own: for a forwarded request, the list would have only the shards of this node.
         let page = list_runs(self.context, &RequestContext::within(COMPARE_WAIT_MAX), message).await?;
         Ok((page.runs, !page.next_page_token.is_empty()))
-    }
-
-    fn has_format_4(&self) -> bool {
-        self.context.system.format() >= Format::V4
     }
 }
 

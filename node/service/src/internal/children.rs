@@ -17,7 +17,6 @@ use quorus_node_request::{
 };
 use quorus_node_state::{
     codec,
-    formats::Format,
     store::{ShardStore, digest},
 };
 use quorus_proto::{peer, peer::look_at_run_response::ChildNeed, v1};
@@ -323,11 +322,8 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
     let parent = child.parent.clone().unwrap_or_default();
     let parent_uid = uid_of_text(&parent.run_uid)?;
     let root = RunUid::from_bytes(&child.root_uid).map(|uid| RootRun { run_id: child.root_run_id.clone(), uid });
-    let format = context.system.format();
-    let first = RunUid::from_bytes(&child.first_uid)
-        .filter(|_| format >= Format::V5)
-        .map(|uid| RootRun { run_id: child.first_run_id.clone(), uid });
-    let ancestry = (format >= Format::V4).then(|| Box::new(Ancestry { depth: child.depth, root, first }));
+    let first = RunUid::from_bytes(&child.first_uid).map(|uid| RootRun { run_id: child.first_run_id.clone(), uid });
+    let ancestry = Some(Box::new(Ancestry { depth: child.depth, root, first }));
     let mut labels = if context.system.cluster().is_some_and(|cluster| cluster.children_inherit_labels) {
         child.labels.clone()
     } else {
@@ -354,9 +350,9 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         root_principal: child.root_principal.clone().map(|root| principal(context, Some(root))),
         ancestry,
         dry_run: child.dry_run,
-        key_seed: KeySeed::from_bytes(&child.key_seed).filter(|_| format >= Format::V6),
+        key_seed: KeySeed::from_bytes(&child.key_seed),
         restores: child.restores,
-        timers_have_namespace: format >= Format::V6,
+        timers_have_namespace: true,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, None, learned.allowed),
         learned_timeouts: learned.timeouts,

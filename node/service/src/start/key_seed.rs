@@ -3,7 +3,7 @@
 
 use quorus_engine::{KeySeed, Payload, Timestamp};
 use quorus_node_request::labels;
-use quorus_node_state::{formats::Format, system::ClusterInfo};
+use quorus_node_state::system::ClusterInfo;
 use serde_json::Value;
 
 use super::{OF_NODES, StartRun};
@@ -11,7 +11,7 @@ use super::{OF_NODES, StartRun};
 /// The seed of the run that a request starts now. `None` for a run whose keys are new in any case.
 pub(super) fn of_start(cluster: &ClusterInfo, start: &StartRun, now: Timestamp) -> Option<KeySeed> {
     // A poll must get today's answer, and not the one that a service has kept for its key.
-    if cluster.format < Format::V6 || start.dry_run || start.labels.contains_key(labels::POLL) {
+    if start.dry_run || start.labels.contains_key(labels::POLL) {
         return None;
     }
     // A scheduled time comes only once, so its keys need no period.
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     fn cluster(id: &str) -> ClusterInfo {
-        ClusterInfo { cluster_id: id.into(), format: Format::V6, ..ClusterInfo::default() }
+        ClusterInfo { cluster_id: id.into(), ..ClusterInfo::default() }
     }
 
     fn start(run_id: &str, request_id: &str, input: &'static str) -> StartRun {
@@ -79,7 +79,6 @@ mod tests {
             a_week_later(&first),
         ];
         assert!(!others.contains(&seed(&first)), "{others:?}");
-        assert_eq!(of_start(&ClusterInfo { format: Format::V5, ..cluster("a") }, &first, Timestamp(0)), None);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},
 };
-use quorus_node_state::{formats::Format, store::LoadedRun};
+use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use serde_json::Value;
@@ -176,7 +176,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         dry_run: start.dry_run,
         key_seed: context.system.cluster().and_then(|cluster| key_seed::of_start(&cluster, start, now)),
         restores: context.system.restores(),
-        timers_have_namespace: context.system.format() >= Format::V6,
+        timers_have_namespace: true,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, start.expected_by, learned.allowed),
         learned_timeouts: learned.timeouts,

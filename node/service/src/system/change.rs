@@ -3,14 +3,9 @@
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
-use quorus_language::NeededFormat;
-use quorus_node_request::{
-    origin,
-    wire::{RequestContext, errors, from_proto, limits},
-};
+use quorus_node_request::wire::{RequestContext, errors, from_proto, limits};
 use quorus_node_state::{
     codec,
-    formats::Format,
     system::{FlowAnswer, FlowCommand, Source, SystemAnswer, SystemCommand, propose_here},
 };
 use quorus_proto::{log::ChangeResource, v1};
@@ -69,43 +64,12 @@ pub async fn change_resource(
     resource: Bytes,
     principal: Option<v1::Principal>,
 ) -> Result<(bool, u64), Status> {
-    require_format(context, Format::V3, "notifiers and calendars can be stored").await?;
     let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
     let command = SystemCommand::ChangeResource(ChangeResource { name: entry, resource, principal });
     match context.port.propose_for(request_context, &command).await? {
         SystemAnswer::Resource(changed) => Ok((changed.changed, changed.revision)),
         _ => Err(errors::outcome_unknown()),
     }
-}
-
-/// Refuses a request unless a format is active. `what` says what can be done from that format on.
-pub async fn require_format(context: &ServiceContext, needed: Format, what: &str) -> Result<(), Status> {
-    if context.system.format() >= needed {
-        return Ok(());
-    }
-    // This node may not know yet that the format is active, or that the cluster exists.
-    context.port.read_barrier().await?;
-    let active = context.system.cluster().ok_or_else(|| errors::no_leader(0))?.format;
-    errors::check_format(what, needed, active)
-}
-
-/// Refuses a definition that needs a newer format than the active one.
-pub async fn check_format(context: &ServiceContext, needed: Option<NeededFormat>) -> Result<(), Status> {
-    let Some(needed) = needed else { return Ok(()) };
-    require_format(context, Format::from_number(needed.format), &format!("{} can be used", needed.feature)).await
-}
-
-/// Refuses a definition that calls this extension of CEL while a node may not know it.
-pub async fn check_extension(context: &ServiceContext, extension: Option<&str>) -> Result<(), Status> {
-    check_format(context, extension.map(NeededFormat::of_extension)).await
-}
-
-/// Refuses a workflow that is applied with a reason while its version can't store one.
-pub async fn check_reason(context: &ServiceContext) -> Result<(), Status> {
-    if origin::current().is_none_or(|call| call.told().reason.is_empty()) {
-        return Ok(());
-    }
-    require_format(context, Format::V4, "a workflow can be applied with a reason").await
 }
 
 /// Builds the error for a definition with mistakes. Warnings are left out.

@@ -11,14 +11,14 @@ use quorus_node_request::{
     definitions::resource,
     wire::{RequestContext, errors, errors::reason, limits, to_proto},
 };
+use quorus_node_state::system::policy_override_entry;
 use quorus_node_state::system::{PolicyBook, WorkflowVersion};
-use quorus_node_state::{formats::Format, system::policy_override_entry};
 use quorus_proto::{log, v1};
 use quorus_raft::GroupId;
 use tonic::{Code, Status};
 
 use super::{
-    change::{change_resource, refused, require_format},
+    change::{change_resource, refused},
     overrides,
     workflow_pause::find_unconfirmed,
 };
@@ -30,19 +30,8 @@ const POLICIES_MAX: usize = 200;
 const OVERRIDES_MAX: usize = 100;
 
 /// Refuses a policy that has mistakes.
-pub async fn check(context: &ServiceContext, message: &v1::Policy) -> Result<(), Status> {
-    let policy = quorus_language::compile_policy(message).map_err(|problems| refused(&problems))?;
-    require_format(context, Format::V4, "policies can be applied").await?;
-    if policy.definition().denies_compensations {
-        require_format(context, Format::V5, "the field `deny_compensations` can be used").await?;
-    }
-    if policy.definition().each_attempt {
-        require_format(context, Format::V6, "the field `each_attempt` can be used").await?;
-    }
-    if policy.reads_selectors() {
-        require_format(context, Format::V6, "policies can read `selectors`").await?;
-    }
-    Ok(())
+pub fn check(message: &v1::Policy) -> Result<(), Status> {
+    quorus_language::compile_policy(message).map(drop).map_err(|problems| refused(&problems))
 }
 
 /// Refuses policies that are more than a cluster can have.

@@ -476,9 +476,6 @@ fn why_active(status: RunStatus) -> String {
     }
 }
 
-/// The newest format of stored data, for a [`Context`] without a cluster.
-pub const FORMAT_NEWEST: u32 = 6;
-
 /// Everything that a decision reads besides the state and the command. Time and randomness are
 /// inputs, so that a decision is deterministic.
 pub struct Context<'a> {
@@ -505,10 +502,8 @@ pub struct Context<'a> {
     pub behind: &'a ApprovalsBehind,
     /// The era of the cluster, which is a part of each [`crate::Token`].
     pub era: u32,
-    /// How often the cluster was restored or recovered, see [`RunInfo::restores`]. 0 before format 6.
+    /// How often the cluster was restored or recovered, see [`RunInfo::restores`].
     pub restores: u32,
-    /// The active format of stored data. A decision has nothing that a later format brought.
-    pub format: u32,
     /// What the command of this attempt of a step wrote last. If the attempt times out, that becomes the details of its failure.
     pub last_lines: &'a dyn Fn(&StepId, u32) -> Option<crate::Payload>,
     /// Why a run of this workflow can't be started with this input, as far as this node knows.

@@ -42,8 +42,8 @@ pub use event::*;
 pub use expect::{Expect, ExpectError, times_usual};
 pub use expr::{
     DurationError, ENCRYPTED_MARKER, EvaluationError, Formula, FormulaTemplate, GateCondition, INCOMPLETE_MEMBER, JSON_VALUE_SUFFIX,
-    ResponseValue, SecretReferences, UrlFault, UrlPart, UrlValue, VALUE_VARIABLE, build_url, format_of_extension, newer_extension,
-    parse_duration, url_encoded, with_values_in_place,
+    ResponseValue, SecretReferences, UrlFault, UrlPart, UrlValue, VALUE_VARIABLE, build_url, parse_duration, url_encoded,
+    with_values_in_place,
 };
 pub use fold::{StateMut, fold};
 pub use gate::{GateJudge, GateLook, GateRules, GateVerdict, metric_values};

@@ -107,7 +107,6 @@ pub use workflow::{
     check::{check, check_new},
     compile::{DEFAULT_NAMESPACE, compile, expanded},
     engine::{Plan, Problem},
-    format::{NeededFormat, needed_format},
     header::{API_VERSION, KIND},
     item::{ItemWorkflow, item_workflow},
     load::{Loaded, diagnose, load, load_all, syntax},

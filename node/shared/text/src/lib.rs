@@ -84,6 +84,16 @@ pub fn shard_problem(state: ShardState) -> &'static str {
     }
 }
 
+/// What an operator can do while the active format of stored data is too old to be served. `obstacles` tells of each node
+/// that prevents the next format whether it answers.
+pub fn format_remedy(obstacles: impl Iterator<Item = bool>) -> &'static str {
+    match obstacles.max() {
+        Some(true) => "Stop all nodes and start them with this version, or start the former version here again",
+        Some(false) => "Start this version on all nodes. If one is lost for good, run `quorus cluster finalize --without NODE`",
+        None => "Run `quorus cluster finalize`, or start this version on all nodes",
+    }
+}
+
 /// Rounds an amount, so that a sum is shown as 0.3 instead of 0.30000000000000004.
 pub fn amount(amount: f64) -> String {
     quorus_engine::rounded(amount).to_string()

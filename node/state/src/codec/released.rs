@@ -1,8 +1,7 @@
-//! Checks that everything written in format 1 can be read by the first release.
+//! Checks that records of format 1 give the rows that the first release wrote.
 //!
-//! An older version drops fields that it does not know. So replicas with different versions would
-//! silently differ. If one of these checks fails, a new field, event or row is written while format
-//! 1 is still active: see [`crate::formats`] for how to tie it to its format.
+//! One replica may have applied such a record with that release, and another one applies it today. If one of these
+//! checks fails, they would differ: see [`crate::formats`] for how to tie a new field or row to its format.
 //!
 //! `golden/format_1.binpb` holds the descriptors of `quorus.log.v1` and its imports, as they were
 //! released with format 1. It never changes.
@@ -57,11 +56,6 @@ fn row(group: &[u8], family: u8) -> Option<&'static str> {
         b'N' | b'T' | b'O' | b'X' | b'A' | b'B' | b'b' | b'a' | b'J' | b'Z' | b'q' | b'D' | b'V' | b'e' | b'z' | b'f' => return None,
         other => panic!("format 1 has no rows of the family {:?}", char::from(other)),
     })
-}
-
-/// Panics if the first release can't read this record of a shard's log.
-pub(crate) fn reads_record(record: &Bytes) {
-    reads("quorus.log.v1.Record", record);
 }
 
 /// Panics if the first release can't read this record of group 0's log.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A format of stored data. Each format has everything that the older ones have.
-/// `docs/operate/upgrade.md` lists them.
+/// `docs/operate/upgrade.md` says which release has brought each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Format(u32);
 
@@ -22,8 +22,12 @@ impl Format {
     pub const V5: Self = Self(5);
     /// Since this format, each kind of step can be executed at most once.
     pub const V6: Self = Self(6);
+    /// The format of version 0.6.0.
+    pub const V7: Self = Self(7);
     /// The newest format that this program can read. It can read all older ones, too.
-    pub const NEWEST: Self = Self(quorus_engine::FORMAT_NEWEST);
+    pub const NEWEST: Self = Self::V7;
+    /// The format of the release before. Older formats are read, but never served.
+    pub const OLDEST_SERVED: Self = Self::V6;
 
     /// The format with this number. 0 means the first format, because old programs send no number.
     pub fn from_number(number: u32) -> Self {
@@ -35,10 +39,14 @@ impl Format {
         self.0
     }
 
-    /// The format to activate after this one: the newest that this program can read. `None` if it is
-    /// active already.
+    /// True if a node does its work while this format is active.
+    pub fn is_served(self) -> bool {
+        self >= Self::OLDEST_SERVED
+    }
+
+    /// The format to activate after this one. `None` if this is the newest.
     pub fn next(self) -> Option<Self> {
-        (self < Self::NEWEST).then_some(Self::NEWEST)
+        [Self::OLDEST_SERVED, Self::NEWEST].into_iter().find(|next| self < *next)
     }
 
     /// All formats that this program can read.
@@ -72,8 +80,14 @@ mod tests {
 
     #[test]
     fn a_new_cluster_begins_with_what_all_founders_read() {
-        assert_eq!(common([&[1, 2, 3, 4, 5, 6][..]]), Format::NEWEST);
+        assert_eq!(common([&[1, 2, 3, 4, 5, 6, 7][..]]), Format::NEWEST);
         assert_eq!(common([&[1, 2][..], &[1, 2, 3]]), Format::V2);
         assert_eq!(common([&[1, 2][..], &[]]), Format::V1, "a founder that says nothing reads the first one");
+    }
+
+    #[test]
+    fn an_old_format_is_followed_by_the_oldest_served_one() {
+        let next = [Format::V1, Format::V5, Format::V6, Format::V7].map(Format::next);
+        assert_eq!(next, [Some(Format::V6), Some(Format::V6), Some(Format::V7), None]);
     }
 }

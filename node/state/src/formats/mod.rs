@@ -1,27 +1,27 @@
 //! Formats of stored data: which format nodes may write, and from when on.
 //!
 //! Nodes are upgraded one after another, and an older program drops fields that it does not know.
-//! Replicas would differ without an error. So a program can read several formats, but
-//! writes only what the active format has. Group 0 stores the active format
-//! ([`crate::system::ClusterInfo`]). The next one is activated by `quorus cluster finalize`, or
-//! automatically, once every registered node can read it (see `finalizer`).
+//! Replicas would differ without an error. So all nodes write only what the active format has. Group 0 stores that
+//! format ([`crate::system::ClusterInfo`]), and activates the next one once every registered node can read it (see `finalizer`).
 //!
-//! How to add something that exists only from format N on:
-//! - A kind or field of an event: no leader may decide it before. The `Context` of a decision has the active
-//!   format. A check in the encoder is too late, because a leader folds what it has decided.
-//! - A field of a workflow: its comment in the `.proto` file ends with "Since format N." A workflow that sets it
-//!   can't be applied before (`quorus_language::needed_format`). The same holds for a function of expressions, in any definition.
-//! - A field of a shard's record: [`crate::codec::encode_record`] gets the format.
+//! A program reads all formats. It serves only in its own, and in that of the release before ([`Format::OLDEST_SERVED`]).
+//! While an older one is active, a node opens only group 0, and proposes nothing but the activation. So only code that applies
+//! old records or reads old rows asks for older formats. Those rules never change: a replica may apply an old record years later.
+//!
+//! How to add something to the newest format:
+//! - A kind or field of an event: no leader may decide it before the activation. Give the `Context` of a decision a flag.
+//!   A check in the encoder is too late, because a leader folds what it has decided.
+//! - A field of a definition, or a function of expressions: refuse the definition with `FORMAT_NOT_ACTIVE`.
+//! - A field of a shard's record: [`crate::system::SystemStore::encode_record`] knows the format.
 //! - A row of a shard follows from events: a new field stays empty until an event of the new format
 //!   fills it.
-//! - Another place for something that each replica stores for itself: [`crate::replica::ShardReplica`] knows
-//!   the active format.
 //! - A command of group 0, or a field of one: [`crate::system::SystemCommand::encode`] gets the
 //!   format. A changed rule depends on the format that was active at the command's position in the
 //!   log (`AppliedAt::format`).
 //!
-//! Invariants: every registered node can read what is written. What is written while format 1 is
-//! active has no field that the first release lacks (tests: `codec::released`).
+//! The next release raises [`Format::OLDEST_SERVED`], and deletes these checks, except where records are applied.
+//!
+//! Invariants: every registered node can read what is written. A node opens its shards only while a served format is active.
 
 mod format;
 mod support;

@@ -39,7 +39,7 @@ impl Support {
 
     /// True if the node can read a format.
     pub fn reads(&self, format: Format) -> bool {
-        format == Format::V1 || self.formats.contains(&format.number())
+        self.formats.contains(&format.number())
     }
 }
 
@@ -94,11 +94,9 @@ impl OwnSupport {
 
     /// The formats that this node can read now.
     pub fn now(&self) -> Support {
-        if crash_point::keeps_formats_quiet() {
-            return Support::default();
-        }
+        let newest = if crash_point::hides_newest_format() { Format::OLDEST_SERVED } else { Format::NEWEST };
         let newest_for = self.noted.lock().since.until(self.clock.now());
-        Support { formats: Format::readable().map(Format::number).collect(), newest_for }
+        Support { formats: (1..=newest.number()).collect(), newest_for }
     }
 
     /// Updates the record if [`NOTED_EVERY`] has passed.

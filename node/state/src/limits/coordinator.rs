@@ -130,8 +130,8 @@ pub struct LimitCoordinator {
 
 impl LimitCoordinator {
     /// Creates a coordinator that starts at the time `began`, for a cluster with this many shards. `reserved` has the
-    /// reservations of earlier coordinators, and is `None` if the format of group 0 has none.
-    pub fn new(times: CoordinatorTimes, began: Millis, shards: u32, reserved: Option<Reservations>) -> Self {
+    /// reservations of earlier coordinators.
+    pub fn new(times: CoordinatorTimes, began: Millis, shards: u32, reserved: Reservations) -> Self {
         Self {
             times,
             began,

@@ -4,7 +4,7 @@
 //! granted after that. A reservation says when a bucket is full again. A bucket without one is full.
 //!
 //! Buckets that fill within [`FILLS_SOON`] need no reservations: they start empty, and are full before a new coordinator
-//! grants anything. Before format 4 there are no reservations, and all buckets start empty.
+//! grants anything.
 //!
 //! Invariant: with the tokens that were granted, no bucket is full later than its reservation says.
 
@@ -34,8 +34,8 @@ struct Bucket {
 pub(super) struct Rates {
     began: Millis,
     buckets: BTreeMap<LimitRef, Bucket>,
-    /// The reservations in group 0. `None` if its format has none.
-    reserved: Option<Reservations>,
+    /// The reservations in group 0.
+    reserved: Reservations,
     /// The reservations that tasks wait for.
     wanted: Reservations,
     /// True while reservations are on their way to group 0.
@@ -44,20 +44,20 @@ pub(super) struct Rates {
 }
 
 impl Rates {
-    pub(super) fn new(began: Millis, reserved: Option<Reservations>) -> Self {
+    pub(super) fn new(began: Millis, reserved: Reservations) -> Self {
         Self { began, buckets: BTreeMap::new(), reserved, wanted: Reservations::new(), reserving: false, swept_at: began }
     }
 
     /// The buckets that this coordinator or an earlier one has used.
     pub(super) fn known(&self) -> impl Iterator<Item = &LimitRef> {
-        self.buckets.keys().chain(self.reserved.iter().flat_map(BTreeMap::keys))
+        self.buckets.keys().chain(self.reserved.keys())
     }
 
     /// Adds the tokens for the time that has passed. Returns how many are in the bucket.
     pub(super) fn fill(&mut self, now: Millis, rate: RateSpec, limit: &LimitRef) -> f64 {
         let (began, burst) = (self.began, f64::from(rate.burst));
         let earned = |from: Millis, until: Millis| until.0.saturating_sub(from.0) as f64 * f64::from(rate.count) / rate.per.0 as f64;
-        let reserved = self.reserved.as_ref().filter(|_| rate.time_to_fill() > FILLS_SOON);
+        let reserved = (rate.time_to_fill() > FILLS_SOON).then_some(&self.reserved);
         let bucket = self.buckets.entry(limit.clone()).or_insert_with(|| {
             let tokens = reserved.map_or(0.0, |reserved| {
                 let full_at = reserved.get(limit).max(reserved.get(&LimitRef::all_keys_of(&limit.limit)));
@@ -75,10 +75,12 @@ impl Rates {
     pub(super) fn take(&mut self, rate: RateSpec, limit: &LimitRef) -> bool {
         let Some(bucket) = self.buckets.get_mut(limit) else { return false };
         bucket.tokens -= 1.0;
-        let Some(reserved) = self.reserved.as_ref().filter(|_| rate.time_to_fill() > FILLS_SOON) else { return true };
+        if rate.time_to_fill() <= FILLS_SOON {
+            return true;
+        }
         let to_fill = (f64::from(rate.burst) - bucket.tokens) * rate.per.0 as f64 / f64::from(rate.count);
         let full_at = Millis(bucket.filled_at.0.saturating_add(to_fill.ceil() as u64));
-        if reserved.get(limit).is_some_and(|reserved| full_at <= *reserved) {
+        if self.reserved.get(limit).is_some_and(|reserved| full_at <= *reserved) {
             return true;
         }
         let wanted = self.wanted.entry(limit.clone()).or_default();
@@ -104,13 +106,15 @@ impl Rates {
 
     /// See [`super::LimitCoordinator::begin_reserving`].
     pub(super) fn begin_reserving(&mut self, now: Millis) -> Option<Reservations> {
-        let reserved = self.reserved.as_mut().filter(|_| !self.reserving)?;
+        if self.reserving {
+            return None;
+        }
         if now.0 >= self.swept_at.0 + SWEEP_EVERY.0 {
             self.swept_at = now;
-            for (limit, full_at) in reserved.iter().filter(|(_, full_at)| **full_at <= now) {
+            for (limit, full_at) in self.reserved.iter().filter(|(_, full_at)| **full_at <= now) {
                 self.wanted.entry(limit.clone()).or_insert(*full_at);
             }
-            reserved.retain(|_, full_at| *full_at > now);
+            self.reserved.retain(|_, full_at| *full_at > now);
         }
         let next: Reservations = std::iter::from_fn(|| self.wanted.pop_first()).take(AT_ONCE).collect();
         self.reserving = !next.is_empty();
@@ -120,10 +124,9 @@ impl Rates {
     /// See [`super::LimitCoordinator::end_reserving`].
     pub(super) fn end_reserving(&mut self, stored: Reservations) {
         self.reserving = false;
-        let Some(reserved) = &mut self.reserved else { return };
         // Times up to the last sweep have deleted their buckets.
         for (limit, full_at) in stored.into_iter().filter(|(_, full_at)| *full_at > self.swept_at) {
-            let known = reserved.entry(limit).or_default();
+            let known = self.reserved.entry(limit).or_default();
             *known = full_at.max(*known);
         }
     }

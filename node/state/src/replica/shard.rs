@@ -11,10 +11,7 @@ use quorus_raft::{
 };
 
 use super::{AppliedSink, RecordAnswer, RunChange, folding::Folding};
-use crate::{
-    codec::{self, CodecError},
-    formats::Format,
-};
+use crate::codec::{self, CodecError};
 
 /// The state machine of a group: folds records into the state of its shards on disk.
 pub struct ShardReplica {
@@ -28,21 +25,12 @@ pub struct ShardReplica {
     /// Records that are already decoded but not applied, each with its index, in the order of the log. They were
     /// decoded to find out whether a request waits for them.
     decoded: VecDeque<(Index, log::Record)>,
-    /// Returns the active format of stored data.
-    format: Box<dyn Fn() -> Format + Send>,
 }
 
 impl ShardReplica {
-    /// Creates the state machine of a group, whose state is written as in the first format. Reads nothing from the
-    /// disk yet.
+    /// Creates the state machine of a group. Reads nothing from the disk yet.
     pub fn new(disk: Arc<dyn Disk>, group: GroupId, sink: Box<dyn AppliedSink>) -> Self {
-        Self { disk, group, sink, folding: None, changes: Vec::new(), decoded: VecDeque::new(), format: Box::new(Format::default) }
-    }
-
-    /// Lets the state be written as the active format allows. `format` returns that format.
-    #[must_use]
-    pub fn in_format(self, format: impl Fn() -> Format + Send + 'static) -> Self {
-        Self { format: Box::new(format), ..self }
+        Self { disk, group, sink, folding: None, changes: Vec::new(), decoded: VecDeque::new() }
     }
 
     /// True if a watcher on this node waits for the events of a decision.
@@ -96,7 +84,7 @@ impl StateMachine for ShardReplica {
     }
 
     fn is_unlogged(&self) -> bool {
-        (self.format)() >= Format::V3
+        true
     }
 
     fn applied(&mut self, index: Index) {

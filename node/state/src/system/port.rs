@@ -27,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::{ClusterInfo, MembersChange, SYSTEM_GROUP, Source, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
-use crate::formats::Format;
 
 /// Pause between two checks whether the cluster has the right address and labels of this node. Labels can be
 /// recorded only once format 3 is active.
@@ -121,7 +120,7 @@ impl SystemPort {
             let (address, incarnation) = (address.to_owned(), incarnation.to_owned());
             self.propose(&SystemCommand::UpdateNodeAddress { node, address, incarnation }).await.ok();
         }
-        if known.labels != *labels && cluster.format >= Format::V3 {
+        if known.labels != *labels {
             let change = MembersChange::SetLabels { node, labels: labels.clone() };
             self.propose(&SystemCommand::ChangeMembers(change)).await.ok();
         }

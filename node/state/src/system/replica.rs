@@ -65,6 +65,21 @@ impl SystemReplica {
     }
 }
 
+impl SystemStore {
+    /// The cluster of a restored state, in a format that is served. Adds to the batch what its activation changes.
+    ///
+    /// # Errors
+    /// If the disk fails, or has data that this version can't read.
+    pub fn activate_restored(&self, time: Timestamp, batch: &mut Batch) -> Result<Option<Arc<ClusterInfo>>, StoreError> {
+        let (mut gaps, mut pending) = (Gaps::default(), Pending::default());
+        let mut overlay = Overlay::with_gaps(self.disk(), &mut gaps);
+        let at = AppliedAt { index: self.revision(), time, format: self.format() };
+        activate_format(&mut overlay, at, Format::OLDEST_SERVED, &mut pending)?;
+        overlay.write(batch);
+        Ok(pending.cluster.or_else(|| self.cluster()))
+    }
+}
+
 impl StateMachine for SystemReplica {
     fn apply(&mut self, entries: &[Entry], batch: &mut Batch) -> Result<Vec<Bytes>, ApplyError> {
         crash_point::stalled();

@@ -410,11 +410,9 @@ impl SystemStore {
     /// Encodes a record of a shard in the active format, with the highest backup mark that this node knows.
     pub fn encode_record(&self, record: log::Record) -> Bytes {
         let mark = self.marks.current();
-        // A node that has learned of a backup mark from another one may not know yet that format 3 is active.
-        let format = if mark > 0 { self.format().max(Format::V3) } else { self.format() };
-        let remembers_purges = format >= Format::V4 && !record.purges.is_empty();
-        let counts_bytes = format >= Format::V5 && record.batches.iter().any(|batch| batch.expected_seq == 0);
-        codec::encode_record(&log::Record { mark, remembers_purges, counts_bytes, ..record }, format)
+        let remembers_purges = !record.purges.is_empty();
+        let counts_bytes = record.batches.iter().any(|batch| batch.expected_seq == 0);
+        codec::encode_record(&log::Record { mark, remembers_purges, counts_bytes, ..record }, self.format())
     }
 
     /// Reads the backup again after a change.

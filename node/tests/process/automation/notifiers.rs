@@ -72,17 +72,7 @@ impl Receivers {
 async fn apply_notifier(client: &Client, spec: &str) {
     let text = format!("api_version: quorus/v1\nkind: Notifier\nmetadata: {{name: team}}\nspec: {spec}\n");
     let notifier: v1::Notifier = quorus_language::read_resource(&text, "notifier.yaml", "Notifier").unwrap();
-    eventually("the cluster can store notifiers", || async {
-        let request = v1::ApplyNotifierRequest { notifier: Some(notifier.clone()), principal: None };
-        match client.apply_notifier(request).await {
-            Ok(answer) => Some(answer),
-            Err(error) => {
-                assert_eq!(error.reason(), "FORMAT_NOT_ACTIVE", "{error}");
-                None
-            }
-        }
-    })
-    .await;
+    client.apply_notifier(v1::ApplyNotifierRequest { notifier: Some(notifier), principal: None }).await.unwrap();
 }
 
 const HELD: &str = "api_version: quorus/v1

@@ -1,14 +1,15 @@
-//! Tests of upgrades: nodes write a new data format only after every node can read it, and a
-//! program leaves data alone that it can't read.
+//! Tests of upgrades: nodes write a new data format only after every node can read it, they
+//! serve in no older one than that of the release before, and a program leaves data alone that it can't read.
 
-use std::{fs, pin::Pin};
+use std::fs;
 
 use quorus_node_state::formats::Format;
-use quorus_proto::v1::{self, RunStatus};
+use quorus_proto::v1::{self, RunStatus, workflow_service_client::WorkflowServiceClient};
 use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
-use quorus_sdk::{Client, Error, Options, Output};
+use quorus_sdk::{Client, Options, Output};
 use tonic::Code;
 
+use super::{golden, recover::recover_with};
 use crate::harness::*;
 
 /// The number of the newest format.
@@ -16,57 +17,21 @@ fn newest() -> u32 {
     Format::NEWEST.number()
 }
 
-const FINALIZE: v1::FinalizeFormatRequest = v1::FinalizeFormatRequest { dry_run: false };
+const BEFORE: Format = Format::OLDEST_SERVED;
+const FINALIZE: v1::FinalizeFormatRequest = v1::FinalizeFormatRequest { dry_run: false, without_nodes: Vec::new() };
 
-/// While this file exists, the node reports no formats, like the first release.
+/// While this file exists, the node does not report the newest format, like the release before.
 fn quiet(dir: &tempfile::TempDir, node: u64) -> std::path::PathBuf {
     dir.path().join(format!("quiet-{node}"))
 }
 
-/// Applies a definition of each kind that has expressions. Each calls `trim`. `base` is the address of the receiver and the issuer.
-async fn apply_with_new_function(client: &Client, base: &str) -> [Option<Error>; 5] {
-    let text = |kind: &str, spec: &str| {
-        format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: trims}}\nspec: {spec}\n").replace("BASE", base)
-    };
-    macro_rules! read {
-        ($kind:literal, $spec:literal) => {
-            Some(quorus_language::read_resource(&text($kind, $spec), "test.yaml", $kind).unwrap())
-        };
-    }
-    let source = v1::Source { text: text("Workflow", r#"{steps: [{id: a, set: "${input.trim()}"}]}"#), name: "test.yaml".into() };
-    let definition = Some(v1::apply_workflow_request::Definition::Source(source));
-    let trigger = read!("Trigger", r#"{auth: {unsigned: true}, start: {workflow: trims, run_id: "${event.id.trim()}"}}"#);
-    let schedule = read!("Schedule", r#"{every: 30d, run: {workflow: trims, input: "${schedule.name.trim()}"}}"#);
-    let notifier = read!("Notifier", r#"{on: [failed], match: "run.id.trim() == 'none'", to: [{http: {url: "BASE"}}]}"#);
-    // With `keys`, the node does not wait for the issuer.
-    let access = read!(
-        "Access",
-        r#"{issuer: {url: "BASE", audience: quorus, rules: [{when: "claims.team.trim() == 'a'", roles: [viewer]}],
-          keys: '{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}'}}"#
-    );
-    [
-        client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err(),
-        client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.err(),
-        client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.err(),
-        client.apply_notifier(v1::ApplyNotifierRequest { notifier, principal: None }).await.err(),
-        client.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.err(),
-    ]
-}
-
-/// Applies a workflow with a reason, and a limit that counts attempts. Each node is asked, so that some have to forward.
-async fn apply_with_reason(cluster: &Cluster) -> Vec<Option<Error>> {
-    let mut errors = Vec::new();
+/// Applies a workflow with a reason. Each node is asked, so that some have to forward.
+async fn apply_with_reason(cluster: &Cluster) {
     for node in 1..=3 {
         let options = Options { endpoints: vec![cluster.endpoint_of(node)], ..Options::default() };
         let client = Client::new(options).unwrap().with_reason(&format!("commit {node}"));
-        let source = v1::Source { text: chain("explained", node as usize), name: "test.yaml".into() };
-        let definition = Some(v1::apply_workflow_request::Definition::Source(source));
-        errors.push(client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err());
+        apply(&client, &chain("explained", node as usize)).await;
     }
-    let text = "api_version: quorus/v1\nkind: Limit\nmetadata: {name: fixes}\nspec: {budget: {unit: quorus.attempts, limit: 3, per: hour}}";
-    let limit = Some(quorus_language::read_resource(text, "test.yaml", "Limit").unwrap());
-    errors.push(cluster.client().apply_limit(v1::ApplyLimitRequest { limit, ..Default::default() }).await.err());
-    errors
 }
 
 /// The reasons of the versions that [`apply_with_reason`] has made.
@@ -76,54 +41,28 @@ async fn reasons(client: &Client) -> Vec<String> {
     eventually("all versions are listed", listed).await.versions.into_iter().map(|version| version.reason).collect()
 }
 
-/// Makes a future outside of the caller's frame. In a debug build, each future that a function makes takes room on its stack.
-fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
-    Box::pin(make())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(quiet(&dir, 3), "").unwrap();
     let setting = dir.path().join("quiet-{id}");
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_KEEP_FORMATS_QUIET", setting.to_str().unwrap())]).await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_HIDE_NEWEST_FORMAT", setting.to_str().unwrap())]).await;
     let client = cluster.client();
     let format = || async { client.cluster_status().await.unwrap().format.unwrap() };
     let waits_for = |status: &v1::FormatStatus| status.obstacles.iter().map(|obstacle| obstacle.node_id).collect::<Vec<_>>();
     let status = eventually("only node 3 is in the way", || async { Some(format().await).filter(|status| waits_for(status) == [3]) }).await;
-    assert_eq!((status.active, status.next, status.activates_in), (1, newest(), None), "one founder did not say that it reads more");
+    assert_eq!(
+        (status.active, status.next, status.activates_in),
+        (BEFORE.number(), newest(), None),
+        "one founder did not say that it reads more"
+    );
 
     let error = client.finalize_format(FINALIZE).await.unwrap_err();
     assert_eq!((error.api().unwrap().code, error.reason()), (Code::FailedPrecondition, "NODES_NOT_UPGRADED"));
     assert!(error.to_string().contains("node 3"), "{error}");
     assert!(!error.to_string().contains("node 2"), "{error}");
-    let allow = || v1::SetUnverifiedApprovalsRequest { allow: true, reason: "a test".into(), principal: None };
-    let error = client.set_unverified_approvals(allow()).await.unwrap_err();
-    assert_eq!(error.reason(), "FORMAT_NOT_ACTIVE");
-    assert!(error.to_string().contains("`quorus cluster finalize`"), "{error}");
-    let error = boxed(|| client.start_dry_run(v1::StartRunRequest { workflow: "w".into(), ..Default::default() })).await.unwrap_err();
-    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("dry runs"), "{error}");
-    let policy = Some(crate::security::policies::policy("never", "{at: step, require: 'false'}"));
-    let error = boxed(|| client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None })).await.unwrap_err();
-    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("policies"), "{error}");
-    let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let base = format!("https://{}", unused.local_addr().unwrap());
-    for error in boxed(|| apply_with_new_function(&client, &base)).await.map(Option::unwrap) {
-        assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the function `trim`"), "{error}");
-    }
-    for error in boxed(|| apply_with_reason(&cluster)).await {
-        assert_eq!(error.unwrap().reason(), "FORMAT_NOT_ACTIVE");
-    }
-    let issuer = Some(v1::TokenIssuer { url: base.clone(), audience: "quorus".into(), trust_email: true, ..Default::default() });
-    let metadata = Some(v1::Metadata { name: "corp".into(), ..Default::default() });
-    let access = Some(v1::Access { metadata, spec: Some(v1::AccessSpec { issuer, grants: Vec::new() }), ..Default::default() });
-    let error = boxed(|| client.apply_access(v1::ApplyAccessRequest { access, principal: None })).await.unwrap_err();
-    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `trust_email`"), "{error}");
-    let spec = v1::LimitSpec { target: Some(v1::limit_spec::Target::Match("true".into())), concurrency: 1, ..Default::default() };
-    let metadata = Some(v1::Metadata { name: "teams".into(), ..Default::default() });
-    let limit = Some(v1::Limit { metadata, spec: Some(spec), ..Default::default() });
-    let error = boxed(|| client.apply_limit(v1::ApplyLimitRequest { limit, principal: None })).await.unwrap_err();
-    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `match`"), "{error}");
+    let allow = v1::SetUnverifiedApprovalsRequest { allow: true, reason: "a test".into(), principal: None };
+    assert!(client.set_unverified_approvals(allow).await.unwrap().changed);
 
     // Node 3 restarts with the new program but does not answer. Finalizing the format must not
     // count that as consent.
@@ -136,8 +75,8 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     fs::remove_file(quiet(&dir, 3)).unwrap();
     cluster.restart(3);
     cluster.ready().await;
-    let possible = client.finalize_format(v1::FinalizeFormatRequest { dry_run: true }).await.unwrap();
-    assert_eq!((possible.format, possible.changed, format().await.active), (newest(), true, 1), "it was only asked");
+    let possible = client.finalize_format(v1::FinalizeFormatRequest { dry_run: true, ..FINALIZE }).await.unwrap();
+    assert_eq!((possible.format, possible.changed, format().await.active), (newest(), true, BEFORE.number()), "it was only asked");
 
     let revision = apply(&client, &chain("before", 2)).await;
     let record = Record::default();
@@ -149,12 +88,8 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     for run in ["one", "two"] {
         assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded);
     }
-    assert!(client.set_unverified_approvals(allow()).await.unwrap().changed);
-    let errors = boxed(|| apply_with_new_function(&client, &base)).await;
-    assert!(errors.iter().all(Option::is_none), "{errors:?}");
-    let errors = boxed(|| apply_with_reason(&cluster)).await;
-    assert!(errors.iter().all(Option::is_none), "{errors:?}");
-    assert_eq!(boxed(|| reasons(&client)).await, ["commit 3", "commit 2", "commit 1"]);
+    Box::pin(apply_with_reason(&cluster)).await;
+    assert_eq!(reasons(&client).await, ["commit 3", "commit 2", "commit 1"]);
     // Every node reads the data from before and after the change of format, also from its log.
     for node in 1..=3 {
         cluster.kill(node);
@@ -171,11 +106,11 @@ async fn a_format_is_activated_by_itself_and_a_program_that_does_not_read_one_sa
     let dir = tempfile::tempdir().unwrap();
     fs::write(quiet(&dir, 1), "").unwrap();
     let setting = dir.path().join("quiet-{id}");
-    let settings = [("QUORUS_KEEP_FORMATS_QUIET", setting.to_str().unwrap()), ("QUORUS_FINALIZE_AFTER", "0s")];
+    let settings = [("QUORUS_HIDE_NEWEST_FORMAT", setting.to_str().unwrap()), ("QUORUS_FINALIZE_AFTER", "0s")];
     let mut cluster = Cluster::start_with(1, &settings).await;
     let client = cluster.client();
     let active = || async { client.cluster_status().await.unwrap().format.unwrap().active };
-    assert_eq!(active().await, 1);
+    assert_eq!(active().await, BEFORE.number());
     fs::remove_file(quiet(&dir, 1)).unwrap();
     eventually("the format is activated", || async { (active().await == newest()).then_some(()) }).await;
 
@@ -200,4 +135,73 @@ async fn a_format_is_activated_by_itself_and_a_program_that_does_not_read_one_sa
         last.contains(&format!("format {newer}")) && last.contains(&format!("reads only format {}", newest())) && last.contains("newer"),
         "{last}"
     );
+}
+
+/// A cluster with golden data, whose nodes are down. The nodes in `hiding` look like those of the release before.
+fn stopped(archive: &str, hiding: &[u64]) -> Cluster {
+    let data = golden::Unpacked::of(archive);
+    hiding.iter().for_each(|node| fs::write(quiet(&data.folder, *node), "").unwrap());
+    let hidden = data.folder.path().join("quiet-{id}");
+    let settings = [data.clock.setting(), ("QUORUS_HIDE_NEWEST_FORMAT", hidden.to_str().unwrap())];
+    Cluster::plan(data.folder, 3, &settings)
+}
+
+/// Starts some nodes. Returns once node 1 waits for a newer format, and names this remedy.
+async fn waiting(mut cluster: Cluster, nodes: &[u64], remedy: &str) -> Cluster {
+    nodes.iter().for_each(|node| cluster.restart(*node));
+    eventually("node 1 says what it waits for", || async {
+        http_get(cluster.http_port(1), "/readyz").await.filter(|answer| answer.contains(" 503 ") && answer.contains(remedy))
+    })
+    .await;
+    cluster
+}
+
+async fn a_run_goes_on(cluster: &Cluster) {
+    cluster.ready().await;
+    let client = cluster.client_of(1);
+    let payload = Some(v1::Payload { data: r#"{"amount": 5}"#.into(), ..Default::default() });
+    let paid = v1::SignalRunRequest { run_id: "signal".into(), name: "paid".into(), signal_id: "1".into(), payload, ..Default::default() };
+    client.signal_run(paid).await.unwrap();
+    assert_eq!(end(&client, "signal").await.status(), RunStatus::Succeeded);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_do_no_work_in_an_old_format_until_an_operator_gives_a_lost_node_up() {
+    let cluster = waiting(stopped("format-1.tar.gz", &[]), &[1, 2], "finalize --without").await;
+    let client = cluster.client_of(1);
+    eventually("only node 3 is in the way", || async {
+        let status = client.cluster_status().await.unwrap().format.unwrap();
+        assert_eq!((status.active, status.too_old), (1, true));
+        status.obstacles.iter().map(|obstacle| obstacle.node_id).eq([3]).then_some(())
+    })
+    .await;
+    let mut workflows = WorkflowServiceClient::connect(cluster.endpoint_of(1)).await.unwrap();
+    let refusal = workflows.list_workflows(v1::ListWorkflowsRequest::default()).await.unwrap_err();
+    assert!(refusal.code() == Code::Unavailable && refusal.message().contains("format 1"), "{refusal}");
+    assert_eq!(client.finalize_format(FINALIZE).await.unwrap_err().reason(), "NODES_NOT_UPGRADED");
+
+    let activated = client.finalize_format(v1::FinalizeFormatRequest { without_nodes: vec![3], ..FINALIZE }).await.unwrap();
+    assert_eq!(activated.format, BEFORE.number());
+    a_run_goes_on(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_new_node_of_a_cluster_that_was_not_finalized_leaves_that_to_the_operator() {
+    let cluster = waiting(stopped("format-5.tar.gz", &[2, 3]), &[1, 2, 3], "Run `quorus cluster finalize`").await;
+    let client = cluster.client_of(1);
+    let status = client.cluster_status().await.unwrap().format.unwrap();
+    assert!(status.active == 5 && status.activates_in.unwrap().seconds > 0, "{status:?}");
+
+    assert_eq!(client.finalize_format(FINALIZE).await.unwrap().format, BEFORE.number());
+    a_run_goes_on(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_leaves_an_old_format_without_the_lost_nodes() {
+    let mut cluster = stopped("format-2.tar.gz", &[]);
+    recover_with(&mut cluster, &[1], &[2, 3]);
+    cluster.restart(1);
+    a_run_goes_on(&cluster).await;
+    let status = cluster.client_of(1).cluster_status().await.unwrap();
+    assert_eq!((status.format.unwrap().active, status.nodes.len()), (BEFORE.number(), 1));
 }

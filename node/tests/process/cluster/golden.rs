@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Stdio},
     thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -69,12 +69,7 @@ async fn data_of_format_2_is_read_as_it_was_written_and_its_runs_go_on_to_their_
 async fn data_of_format_3_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
     let cluster = goes_on("format-3.tar.gz", &[ENDS]).await;
     // Each shard stays a group of its own, also in the newest format.
-    let client = cluster.client();
-    let status = eventually("a later format is active", || async {
-        client.finalize_format(v1::FinalizeFormatRequest::default()).await.ok()?;
-        client.cluster_status().await.ok().filter(|status| status.format.as_ref().is_some_and(|format| format.active > 3))
-    })
-    .await;
+    let status = cluster.client().cluster_status().await.unwrap();
     assert_eq!(status.shards.iter().map(|shard| (shard.shard, shard.group())).collect::<Vec<_>>(), [(0, 0), (1, 1), (2, 2)]);
 }
 
@@ -82,11 +77,6 @@ async fn data_of_format_3_is_read_as_it_was_written_and_its_runs_go_on_to_their_
 async fn data_of_format_4_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
     let cluster = goes_on("format-4.tar.gz", &[ENDS, ENDS_SINCE_4]).await;
     let client = cluster.client();
-    eventually("format 5 is active", || async {
-        client.finalize_format(v1::FinalizeFormatRequest::default()).await.ok()?;
-        client.cluster_status().await.ok()?.format.filter(|format| format.active >= 5)
-    })
-    .await;
     // The list gives the same runs as the search index, which the leaders fill meanwhile.
     eventually("the search index has all runs", || async {
         old_runs_are_found(&cluster);
@@ -123,57 +113,95 @@ async fn data_of_format_6_is_read_as_it_was_written_and_its_runs_go_on_to_their_
     goes_on("format-6.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5, ENDS_SINCE_6]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_7_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
+    goes_on("format-7.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5, ENDS_SINCE_6]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_3_is_restored_and_its_runs_go_on_to_their_ends() {
+    is_restored("backup-3.tar.gz", &[ENDS]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_4_is_restored_and_its_runs_go_on_to_their_ends() {
+    is_restored("backup-4.tar.gz", &[ENDS, ENDS_SINCE_4]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_5_is_restored_and_its_runs_go_on_to_their_ends() {
+    is_restored("backup-5.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_format_6_is_restored_and_its_runs_go_on_to_their_ends() {
+    is_restored("backup-6.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5, ENDS_SINCE_6]).await;
+}
+
+/// Restores a backup, releases the cluster, and executes the runs.
+async fn is_restored(archive: &str, ends: &[&str]) {
+    let Unpacked { folder, clock } = Unpacked::of(archive);
+    let url = format!("file://{}/backup", folder.path().display());
+    let mut cluster = Cluster::start_restored(&url, "latest", &[clock.setting()]).await;
+    cluster.set(clock.setting().0, clock.setting().1);
+    // These two are only in the logs, and in no copy.
+    assert!(ask(&cluster, "runs history timer").unwrap().to_string().contains("after the copy"));
+    ask(&cluster, "workflows get after-the-copy").unwrap();
+    ask(&cluster, "restore release").unwrap();
+    to_their_ends(&mut cluster, &[1], &clock, ends).await;
+}
+
 /// Opens an archive, compares all answers with the recorded ones, and executes the runs.
 async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
-    let data = unpack(archive);
-    let said = answers(&data.path().join("said"));
-    let stopped_at: i64 = fs::read_to_string(data.path().join("stopped_at_ms")).unwrap().trim().parse().unwrap();
-    let clock = data.path().join("clock");
-    set_clock(&clock, stopped_at);
-    let settings = [("QUORUS_GAME_DAY_CLOCK_FILE", clock.to_str().unwrap()), ("QUORUS_LEASE", "10m")];
-    let mut cluster = Cluster::start_in(data, 3, &settings).await;
+    let Unpacked { folder, clock } = Unpacked::of(archive);
+    let said = answers(&folder.path().join("said"));
+    let mut cluster = Cluster::start_in(folder, 3, &[clock.setting(), ("QUORUS_LEASE", "10m")]).await;
     until_said(&cluster, said);
-    old_runs_are_found(&cluster);
+    to_their_ends(&mut cluster, &[1, 2, 3], &clock, ends).await;
+    cluster
+}
+
+async fn to_their_ends(cluster: &mut Cluster, nodes: &[u64], clock: &Clock, ends: &[&str]) {
+    old_runs_are_found(cluster);
 
     // Requests and events that the older release received are recognised as duplicates.
-    let again = ask(&cluster, "start hello --id done --request-id start-done --input {\"word\":\"hi\"} --label color=green").unwrap();
-    assert_eq!(again["run_uid"], ask(&cluster, "runs get done").unwrap()["run_uid"]);
+    let again = ask(cluster, "start hello --id done --request-id start-done --input {\"word\":\"hi\"} --label color=green").unwrap();
+    assert_eq!(again["run_uid"], ask(cluster, "runs get done").unwrap()["run_uid"]);
     let order = post(&cluster.http_address(1), "/hooks/default/orders", &[], r#"{"order": 1, "amount": 10}"#).await;
     assert_eq!((order.status, &order.body["status"]), (200, &json!("duplicate")), "{:?}", order.body);
-    let paid = post(&cluster.http_address(2), "/hooks/default/payments", &[], r#"{"order": 1, "amount": 10}"#).await;
+    let paid = post(&cluster.http_address(nodes[nodes.len() - 1]), "/hooks/default/payments", &[], r#"{"order": 1, "amount": 10}"#).await;
     assert_eq!((paid.status, &paid.body["status"]), (202, &json!("accepted")), "{:?}", paid.body);
 
     for act in ACTS {
-        ask(&cluster, act).unwrap();
+        ask(cluster, act).unwrap();
     }
     if ends.contains(&ENDS_SINCE_5) {
-        assert_eq!(ask(&cluster, "runs journal function").unwrap()["events"].as_array().unwrap().len(), 3);
-        ask(&cluster, "runs cancel function").unwrap();
+        assert_eq!(ask(cluster, "runs journal function").unwrap()["events"].as_array().unwrap().len(), 3);
+        ask(cluster, "runs cancel function").unwrap();
     }
     if ends.contains(&ENDS_SINCE_6) {
-        ask(&cluster, "runs skip amended pay --reason paid").unwrap();
-        ask(&cluster, "runs cancel endless").unwrap();
-        ask(&cluster, "runs approve ordered --role managers --input code=7 --as carol").unwrap();
-        eventually("the breaker is open", || async { ask(&cluster, "breakers list").ok()?.to_string().contains("\"open\"").then_some(()) })
+        ask(cluster, "runs skip amended pay --reason paid").unwrap();
+        ask(cluster, "runs cancel endless").unwrap();
+        ask(cluster, "runs approve ordered --role managers --input code=7 --as carol").unwrap();
+        eventually("the breaker is open", || async { ask(cluster, "breakers list").ok()?.to_string().contains("\"open\"").then_some(()) })
             .await;
     }
-    let child = ask(&cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
-    ask(&cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();
+    let child = ask(cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
+    ask(cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();
 
     // The worker that held a lease is gone, and the clock moves by hours.
-    (1..=3).for_each(|node| cluster.kill(node));
-    set_clock(&clock, stopped_at + LATER_MS);
+    nodes.iter().for_each(|node| cluster.kill(*node));
+    clock.set(LATER_MS);
     cluster.set("QUORUS_LEASE", LEASE);
-    (1..=3).for_each(|node| cluster.restart(node));
+    nodes.iter().for_each(|node| cluster.restart(*node));
     cluster.ready().await;
-    let _worker = Worker::start(&cluster);
+    let _worker = Worker::start(cluster);
     for repair in REPAIRS {
-        ask(&cluster, repair).unwrap();
+        ask(cluster, repair).unwrap();
     }
     let mut ends: Vec<_> = ends.iter().flat_map(|ends| ends.lines()).collect();
     ends.sort_unstable();
-    until_ended_as(&cluster, &(ends.join("\n") + "\n")).await;
-    cluster
+    until_ended_as(cluster, &(ends.join("\n") + "\n")).await;
 }
 
 fn old_runs_are_found(cluster: &Cluster) {
@@ -229,17 +257,40 @@ fn explain(cluster: &Cluster, expected: &str, now: &str) -> String {
     lines.join("\n")
 }
 
-fn unpack(archive: &str) -> tempfile::TempDir {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(archive);
-    let folder = tempfile::tempdir().unwrap();
-    tar::Archive::new(flate2::read::GzDecoder::new(File::open(path).unwrap())).unpack(folder.path()).unwrap();
-    folder
+/// An archive in a temporary folder.
+pub(super) struct Unpacked {
+    pub(super) folder: tempfile::TempDir,
+    /// It begins at the time of the stop.
+    pub(super) clock: Clock,
 }
 
-/// Sets the clock of all nodes to this time.
-fn set_clock(file: &Path, time_ms: i64) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-    fs::write(file, (time_ms - i64::try_from(now).unwrap()).to_string()).unwrap();
+impl Unpacked {
+    pub(super) fn of(archive: &str) -> Self {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(archive);
+        let folder = tempfile::tempdir().unwrap();
+        tar::Archive::new(flate2::read::GzDecoder::new(File::open(path).unwrap())).unpack(folder.path()).unwrap();
+        let stopped_at_ms = fs::read_to_string(folder.path().join("stopped_at_ms")).unwrap().trim().parse().unwrap();
+        let clock = Clock { file: folder.path().join("clock"), stopped_at_ms };
+        clock.set(0);
+        Self { folder, clock }
+    }
+}
+
+/// The clock of all nodes.
+pub(super) struct Clock {
+    file: PathBuf,
+    stopped_at_ms: i64,
+}
+
+impl Clock {
+    pub(super) fn setting(&self) -> (&str, &str) {
+        ("QUORUS_GAME_DAY_CLOCK_FILE", self.file.to_str().unwrap())
+    }
+
+    fn set(&self, ms_after_stop: i64) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+        fs::write(&self.file, (self.stopped_at_ms + ms_after_stop - i64::try_from(now).unwrap()).to_string()).unwrap();
+    }
 }
 
 /// The arguments of a `quorus` command, and its output.

@@ -15,7 +15,7 @@ pub(super) fn recover(args: &[&str], folder: &Path) -> Result<String, String> {
 
 /// Destroys the disks of all nodes except for `left`, and recovers these. All nodes must be down. Returns
 /// what the plan said.
-fn recover_with(cluster: &mut Cluster, left: &[u64], lost: &[u64]) -> String {
+pub(super) fn recover_with(cluster: &mut Cluster, left: &[u64], lost: &[u64]) -> String {
     lost.iter().for_each(|node| cluster.wipe(*node));
     let folder = tempfile::tempdir().unwrap();
     let data = |node: u64| cluster.data(node).to_str().unwrap().to_owned();

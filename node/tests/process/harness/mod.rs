@@ -69,7 +69,8 @@ impl Cluster {
         cluster
     }
 
-    fn plan(dir: tempfile::TempDir, count: usize, settings: &[(&str, &str)]) -> Self {
+    /// Like [`Self::start_in`], but starts no node.
+    pub fn plan(dir: tempfile::TempDir, count: usize, settings: &[(&str, &str)]) -> Self {
         let nodes = quorus_chaos_base::cluster::Cluster::plan(Path::new(QUORUSD), dir.path(), count as u64, &[]).unwrap();
         let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Self { nodes, settings, key: None, dir }

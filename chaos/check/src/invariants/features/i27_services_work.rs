@@ -27,7 +27,6 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
             Checked::NotNear => findings.excused("no shard was led in the node's region"),
             Checked::NotChosen => findings.excused("no drain made the node the leader"),
             Checked::RunsAreStuck => findings.excused("a new leader could hide stuck runs"),
-            Checked::OldFormat => findings.excused("an old format is active"),
         }
     }
 }

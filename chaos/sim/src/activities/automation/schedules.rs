@@ -142,13 +142,13 @@ impl Operator {
 
     /// Pauses or resumes, and records if that may take effect once more.
     async fn switch<T, F: Future<Output = Result<T, quorus_sdk::Error>>>(&mut self, what: &str, send: impl Fn() -> F) -> Span {
-        let (numbers_tries, calls) = (self.caller.story.look(|told| told.has_newest_format), std::cell::Cell::new(0));
+        let calls = std::cell::Cell::new(0);
         let counted = || {
             calls.set(calls.get() + 1);
             send()
         };
         let (span, _) = timed(self.caller.insist(what, counted)).await;
-        self.record.in_doubt.extend((calls.get() > 1 || !numbers_tries).then_some(span));
+        self.record.in_doubt.extend((calls.get() > 1).then_some(span));
         span
     }
 

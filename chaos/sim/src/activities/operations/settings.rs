@@ -1,7 +1,7 @@
 //! Turns settings on and off, each twice. The first call must change something, and the second must find that change.
 //!
-//! A call that was sent again may find its own change. A call that has failed may take effect later, and so may any try before
-//! format 6. These are the only excuses. Each round has a name of its own, which no run uses.
+//! A call that was sent again may find its own change. A call that has failed may take effect later.
+//! These are the only excuses. Each round has a name of its own, which no run uses.
 
 use std::{
     sync::{
@@ -159,7 +159,7 @@ impl Round<'_> {
         let faults = || self.caller.story.look(|told| told.faults.len());
         let (began, faults_before) = (Instant::now(), faults());
         let was_under_fault = self.caller.story.look(|told| gate::is_under_fault(&told.faults));
-        let mut is_in_doubt = !self.caller.story.look(|told| told.has_newest_format);
+        let mut is_in_doubt = false;
         loop {
             match call().await {
                 Ok(answer) => {

@@ -20,7 +20,6 @@ use quorus_node_service::{
     system::{in_use, policies},
 };
 use quorus_node_state::{
-    formats::Format,
     store::StoreError,
     system::{Commit, DefinitionKey, Draft, StoredDefinition, SystemAnswer, SystemCommand, WorkflowVersion},
 };
@@ -167,8 +166,7 @@ impl Judgement {
             if commit.keep_in_use {
                 pruning.keep_in_use(context, request_context, &before, set).await?;
             }
-            let recorded = (context.system.format() >= Format::V6).then_some(&of_definitions);
-            judged.commit.sets = set.changed(named.iter().chain(pruning.kept).chain(unreadable), recorded);
+            judged.commit.sets = set.changed(named.iter().chain(pruning.kept).chain(unreadable), &of_definitions);
             judged.warnings.extend(pruning.warnings);
             for key in pruning.deleted {
                 let mut entry = Entry::new(key.clone(), Effect::Deleted);

@@ -23,15 +23,9 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     LeaderCall, ServiceContext,
-    system::{
-        change::{propose_at, require_format},
-        policies,
-    },
+    system::{change::propose_at, policies},
 };
-use quorus_node_state::{
-    formats::Format,
-    system::{ScheduleKey, SystemAnswer, SystemCommand},
-};
+use quorus_node_state::system::{ScheduleKey, SystemAnswer, SystemCommand};
 use quorus_proto::v1::{self, definition_service_client::DefinitionServiceClient, definition_service_server::DefinitionService};
 use quorus_raft::Group;
 use tonic::{Code, Request, Response, Status};
@@ -48,7 +42,6 @@ impl DefinitionService for Api {
         let request_context = RequestContext::of(&request);
         let message = request.into_inner();
         let _permit = self.context.admission.change()?;
-        require_format(&self.context, Format::V5, "definitions can be applied together").await?;
         let group = self.context.system_group()?;
         let here = || apply_here(&self.context, &request_context, &group, &message).boxed();
         let there = |channel, request| async move {
@@ -62,7 +55,6 @@ impl DefinitionService for Api {
         let caller = request.extensions().get::<Arc<Caller>>().cloned();
         let v1::PlanDefinitionsRequest { commit, principal, deletions_only } = request.into_inner();
         let _permit = self.context.admission.change()?;
-        require_format(&self.context, Format::V5, "definitions can be applied together").await?;
         let purpose = if deletions_only { Purpose::Deletions } else { Purpose::Plan };
         let judged =
             Judgement::of(&self.context, &request_context, &commit.unwrap_or_default(), principal.as_ref(), purpose).boxed().await?;

@@ -10,10 +10,7 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     ServiceContext,
-    system::{
-        change::{check_format, named},
-        policies,
-    },
+    system::{change::named, policies},
 };
 use quorus_node_state::{
     codec::principal_to_proto,
@@ -75,7 +72,6 @@ impl Checked {
         match definition {
             Typed::Workflow(workflow) => {
                 let checked = planned(workflow.into())?;
-                check_format(context, quorus_language::needed_format(&checked.workflow)).await?;
                 let command = checked.command(principal.clone());
                 if checked.workflow.spec.as_ref().is_some_and(|spec| !spec.templates.is_empty() || spec.defaults.is_some()) {
                     return Ok((Self::Expanding(checked.workflow.into(), principal), command));
@@ -136,7 +132,7 @@ async fn alone<K: Kind>(
     mut definition: K,
     principal: &Principal,
 ) -> Result<(Checked, SystemCommand), Status> {
-    kind::check(context, &definition).await?;
+    definition.check(context)?;
     if !key.kind.is_shared {
         named(&mut definition.metadata().namespace, &key.name)?;
     }

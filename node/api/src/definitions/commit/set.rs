@@ -109,15 +109,15 @@ impl Set {
         ((namespace, name) != (&self.namespace, &self.name)).then(|| format!("set `{name}` of namespace `{namespace}`"))
     }
 
-    /// The lists that change if the set has these members afterwards. `named` has the namespaces of the commit, if they can be stored.
-    pub(super) fn changed<'k>(&self, members: impl Iterator<Item = &'k DefinitionKey>, named: Option<&BTreeSet<&str>>) -> Vec<StoredSet> {
+    /// The lists that change if the set has these members afterwards. `named` has the namespaces of the commit.
+    pub(super) fn changed<'k>(&self, members: impl Iterator<Item = &'k DefinitionKey>, named: &BTreeSet<&str>) -> Vec<StoredSet> {
         let members: BTreeSet<String> = members.filter(|key| !key.kind.is_shared).map(entry).collect();
         let without_them = |set: &StoredSet| {
             let kept: Vec<String> = set.members.iter().filter(|member| !members.contains(*member)).cloned().collect();
             (kept.len() < set.members.len()).then(|| StoredSet { members: kept, ..set.clone() })
         };
         let mut changed: Vec<_> = self.stored.iter().filter(|set| !self.is(set)).filter_map(without_them).collect();
-        let commits = named.map(|named| self.commits_after(named, &members)).unwrap_or_default();
+        let commits = self.commits_after(named, &members);
         let own = StoredSet { namespace: self.namespace.clone(), name: self.name.clone(), members: members.into_iter().collect(), commits };
         if self.stored.iter().find(|set| self.is(set)).map_or(!own.members.is_empty(), |known| *known != own) {
             changed.push(own);
@@ -139,9 +139,10 @@ mod tests {
     #[test]
     fn a_namespace_belongs_with_those_of_its_last_commit() {
         let members = ["a", "b", "c"].map(|namespace| key("workflow", namespace));
-        let after = |set: &Set, named: &[&str]| set.changed(members.iter(), Some(&named.iter().copied().collect()));
+        let after = |set: &Set, named: &[&str]| set.changed(members.iter(), &named.iter().copied().collect());
         let with_a = |set: &Set| set.applied_with(&["a"].into()).into_iter().collect::<String>();
-        let mut set = Set::new("default", "git", Set::new("default", "git", Vec::new()).changed(members.iter(), None));
+        let stored = after(&Set::new("default", "git", Vec::new()), &["a"]).into_iter();
+        let mut set = Set::new("default", "git", stored.map(|set| StoredSet { commits: Vec::new(), ..set }).collect());
         assert_eq!((with_a(&set).as_str(), set.commits().len()), ("", 0), "before format 6");
         let steps: [(&[&str], &str, usize); 4] = [(&["a", "b"], "ab", 1), (&["c"], "ab", 2), (&["a"], "ab", 3), (&["b", "c"], "a", 2)];
         for (named, expected, remembered) in steps {
@@ -154,7 +155,7 @@ mod tests {
     #[test]
     fn sets_of_two_namespaces_can_have_the_same_name() {
         let (listed, unlisted, shared) = (key("workflow", "x"), key("schedule", "x"), key("limit", ""));
-        let stored = Set::new("bank", "git", Vec::new()).changed([&listed, &shared].into_iter(), None);
+        let stored = Set::new("bank", "git", Vec::new()).changed([&listed, &shared].into_iter(), &["x"].into());
         let (bank, shop) = (Set::new("bank", "git", stored.clone()), Set::new("shop", "git", stored));
         assert_eq!(bank.namespaces().collect::<Vec<_>>(), ["x", "bank"]);
         for (key, label) in [(&listed, "git"), (&shared, "bank/git")] {
@@ -162,8 +163,8 @@ mod tests {
             assert_eq!(shop.other_owner(key, label).unwrap(), "set `git` of namespace `bank`");
         }
         assert_eq!((shop.other_owner(&unlisted, "git"), shop.other_owner(&listed, "ci")), (None, Some("set `ci`".to_owned())));
-        assert_eq!(bank.changed([&listed].into_iter(), None), []);
-        let taken = shop.changed([&listed].into_iter(), None);
+        assert_eq!(bank.changed([&listed].into_iter(), &["x"].into()), []);
+        let taken = shop.changed([&listed].into_iter(), &["x"].into());
         assert_eq!(taken.iter().map(|set| (set.namespace.as_str(), set.members.len())).collect::<Vec<_>>(), [("bank", 0), ("shop", 1)]);
     }
 }

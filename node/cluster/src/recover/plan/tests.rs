@@ -19,7 +19,7 @@ fn folder(node: NodeId, nodes: u64, shards: &[[NodeId; 3]], last: Index) -> Insp
         cluster_id: "c".into(),
         node,
         incarnation: format!("i{node}"),
-        reads_format: 3,
+        reads_format: Format::OLDEST_SERVED.number(),
         nodes: all.iter().map(|node| (*node, format!("host{node}:1"))).collect(),
         placements: (1..).zip(shards).map(|(shard, on)| (shard, on.iter().map(|node| u64::from(shard) * 10 + node).collect())).collect(),
         groups: placed.chain([(SYSTEM_GROUP, replica(SYSTEM_GROUP, &all))]).collect(),

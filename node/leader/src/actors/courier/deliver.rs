@@ -8,7 +8,6 @@ use quorus_node_base::{clock::Clock, crash_point, crash_point::CrashPoint};
 use quorus_node_request::wire::to_proto;
 use quorus_node_state::{
     codec::uid_to_proto,
-    formats::Format,
     slo::is_change,
     store::{ShardStore, StoreError},
     system::{
@@ -183,9 +182,8 @@ impl DeliveryContext {
             Some(SlotStatus::Parked) if self.stays_parked(&runs)? => return Ok(self.wait_for_release(runs)),
             _ => {}
         }
-        let format = self.clients.system.format();
-        let may_be_held = is_change(info) && format >= Format::V3 && self.clients.system.objectives().may_hold_changes(&info.namespace);
-        let answer = self.flow(acquire_command(self.led.shard, info, head, slot, format, may_be_held)).await?;
+        let may_be_held = is_change(info) && self.clients.system.objectives().may_hold_changes(&info.namespace);
+        let answer = self.flow(acquire_command(self.led.shard, info, head, slot, may_be_held)).await?;
         match answer.status {
             SlotStatus::Held => self.record(entry, Command::SlotGranted).await,
             SlotStatus::Refused => {
@@ -275,10 +273,10 @@ fn claim(head: &RunHead) -> u64 {
 
 /// Creates the command with which a run asks for its concurrency slot. `may_be_held` is true if the run is a change and
 /// an objective can hold it back.
-fn acquire_command(shard: u32, info: &RunInfo, head: &RunHead, slot: &SlotState, format: Format, may_be_held: bool) -> FlowCommand {
-    let change = is_change(info) && format >= Format::V3;
+fn acquire_command(shard: u32, info: &RunInfo, head: &RunHead, slot: &SlotState, may_be_held: bool) -> FlowCommand {
+    let change = is_change(info);
     // Not the version that the run was migrated to: a run that waits for its slot keeps the limit that it asked with.
-    let version = if format >= Format::V4 { info.version } else { 0 };
+    let version = info.version;
     let claim = claim(head);
     let key = SlotKey { namespace: info.namespace.clone(), workflow: info.workflow.clone(), key: slot.key.clone() };
     let run = SlotRun { uid: info.uid, run_id: info.run_id.clone(), shard, claim, since: quorus_engine::Timestamp(0) };
@@ -324,7 +322,7 @@ mod tests {
     fn a_change_that_can_be_held_back_is_parked_behind_runs_that_were_started_later() {
         let begins = |started_at, may_be_held| {
             let head = RunHead { started_at: Timestamp(started_at), ..RunHead::default() };
-            match acquire_command(1, &RunInfo::default(), &head, &SlotState::default(), Format::NEWEST, may_be_held) {
+            match acquire_command(1, &RunInfo::default(), &head, &SlotState::default(), may_be_held) {
                 FlowCommand::AcquireSlot { begins, .. } => begins.unwrap(),
                 other => panic!("{other:?}"),
             }

@@ -21,7 +21,6 @@ use bytes::Bytes;
 use quorus_engine::Millis;
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_state::{
-    formats::Format,
     replica::{BatchAnswer, RecordAnswer},
     store::{Coverage, RemovableRun, ShardStore, StoreError, Unindexed},
 };
@@ -75,9 +74,6 @@ pub enum RemoveError {
     /// The history can't be written to its file.
     #[error("the history can't be exported: {0}")]
     Export(#[from] std::io::Error),
-    /// See [`RemovableRun::removal`].
-    #[error("the run is damaged, and can be removed once format 6 is active: use `quorus cluster finalize`")]
-    NeedsFormat,
     /// The record was refused, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -86,8 +82,8 @@ pub enum RemoveError {
 impl Retention {
     /// Exports the history of a run, if a folder is configured. Returns the part of a record that
     /// removes the run. If the run has changed since `run` was read, its sequence no longer matches, and it stays.
-    pub async fn prepare(&self, store: &ShardStore, led: &LedShard, run: &RemovableRun) -> Result<log::PurgeRun, RemoveError> {
-        let purge = run.removal(led.format()).ok_or(RemoveError::NeedsFormat)?;
+    pub async fn prepare(&self, store: &ShardStore, run: &RemovableRun) -> Result<log::PurgeRun, RemoveError> {
+        let purge = run.removal();
         if let Some(exporter) = self.export.clone() {
             let (store, uid) = (store.clone(), run.uid);
             let written = match tokio::task::spawn_blocking(move || exporter.export(&store, uid)).await {
@@ -214,7 +210,7 @@ impl PurgerState {
     /// Adds the next runs to the search index, unless it has all.
     async fn index(&mut self) -> Result<(), RemoveError> {
         let coverage = self.store.search_coverage()?;
-        if coverage == Coverage::AllRuns || self.led.format() < Format::V5 {
+        if coverage == Coverage::AllRuns {
             return Ok(());
         }
         let record = |runs| log::Record { index_runs: Some(runs), ..log::Record::default() };
@@ -250,7 +246,7 @@ impl PurgerState {
             let mut purges = Vec::with_capacity(page.runs.len());
             // A run stays as long as it has something to deliver. So don't propose to remove it.
             let runs = self.store.without_deliveries(page.runs.iter().map(|run| run.uid).collect())?;
-            let needed = if self.led.format() < Format::V4 { BTreeSet::new() } else { children::needed(&runs, &*self.messages).await };
+            let needed = children::needed(&runs, &*self.messages).await;
             for run @ &RemovableRun { uid, ended_at, .. } in runs.iter().filter(|run| !needed.contains(&run.uid)) {
                 latest_end = latest_end.max(ended_at);
                 if !kept.is_empty()
@@ -259,14 +255,11 @@ impl PurgerState {
                     *count += 1;
                     continue;
                 }
-                match self.retention.prepare(&self.store, &self.led, run).await {
+                match self.retention.prepare(&self.store, run).await {
                     Ok(purge) => purges.push(purge),
                     Err(RemoveError::Export(error)) => {
                         *kept.entry(namespace_of(uid)?).or_default() += 1;
                         tracing::error!(shard = self.led.shard, %uid, %error, "an expired run is kept, since its history can't be exported");
-                    }
-                    Err(error @ RemoveError::NeedsFormat) => {
-                        tracing::error!(shard = self.led.shard, %uid, %error, "an expired run is kept")
                     }
                     Err(error) => return Err(error),
                 }

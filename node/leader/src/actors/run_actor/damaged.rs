@@ -3,7 +3,7 @@
 //! Invariant: a run without its values is only terminated, or has its outbox emptied after its end. It is used for one request.
 
 use quorus_engine::{Command, Run};
-use quorus_node_state::{formats::Format, store::StoreError};
+use quorus_node_state::store::StoreError;
 
 use super::{LoadError, PlanError, RunState, empties_outbox};
 use crate::mailboxes::{Ask, Refusal, Request};
@@ -56,12 +56,7 @@ impl RunState {
         let Some(uid) = request.uid.or(newest) else { return Ok(None) };
         let Some(loaded) = store.load_without_values(uid)?.filter(|run| terminates || run.head.status.is_final()) else { return Ok(None) };
         let plan = self.with.context.plans.get(store, loaded.digest())?;
-        let history_bytes = store.rebuilt_bytes(uid)?;
-        if history_bytes.is_some() && self.with.context.system.format() < Format::V6 {
-            tracing::error!(run = %key, "the run can be terminated once format 6 is active: use `quorus cluster finalize`");
-            return Ok(None);
-        }
-        self.history_bytes = history_bytes;
+        self.history_bytes = store.rebuilt_bytes(uid)?;
         Ok(Some(Run::load(loaded.info, loaded.head, loaded.steps, loaded.signals, plan)))
     }
 }

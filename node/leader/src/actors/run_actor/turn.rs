@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunUid, StepId, Token};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::routing::RunKey;
-use quorus_node_state::{changes::Changes, codec, formats::Format, limits::Meter, store::RequestDigest};
+use quorus_node_state::{changes::Changes, codec, limits::Meter, store::RequestDigest};
 use quorus_proto::log;
 
 use crate::{actors::results::FirstEnd, mailboxes::SessionKey, traces::Traced};
@@ -88,21 +88,20 @@ impl Batch {
         Self { uid, expected_seq, replaces, ..Self::default() }
     }
 
-    /// Encodes events as the active format allows. Returns how many bytes that adds to the record.
-    pub(super) fn encode(&mut self, events: &[Event], format: Format) -> usize {
+    /// Encodes events. Returns how many bytes that adds to the record.
+    pub(super) fn encode(&mut self, events: &[Event]) -> usize {
         let before = (self.encoded.len(), self.values.len());
         for event in events {
-            let encoded = if format >= Format::V5 { codec::encode_event_of(event, &mut self.values) } else { codec::encode_event(event) };
-            self.encoded.push(encoded);
+            self.encoded.push(codec::encode_event_of(event, &mut self.values));
         }
         self.encoded[before.0..].iter().chain(&self.values[before.1..]).map(Bytes::len).sum()
     }
 
-    /// Converts the batch to the form that is replicated while `format` is active. Takes the encoded events and the
+    /// Converts the batch to the form that is replicated. Takes the encoded events and the
     /// notices out of the batch, since only the record needs them.
-    pub(super) fn record(&mut self, key: &RunKey, format: Format) -> log::RunBatch {
+    pub(super) fn record(&mut self, key: &RunKey) -> log::RunBatch {
         let digest = |(id, digest): (&String, &RequestDigest)| (id.clone(), Bytes::copy_from_slice(digest));
-        let names_run = format < Format::V3 || self.expected_seq == 0 || !self.requests.is_empty();
+        let names_run = self.expected_seq == 0 || !self.requests.is_empty();
         let name = |name: &str| if names_run { name.to_owned() } else { String::new() };
         log::RunBatch {
             namespace: name(&key.namespace),
@@ -113,7 +112,7 @@ impl Batch {
             values: std::mem::take(&mut self.values),
             replaces_uid: self.replaces.map(|uid| Bytes::copy_from_slice(&uid.to_bytes())).unwrap_or_default(),
             request_ids: self.requests.keys().cloned().collect(),
-            request_digests: self.requests.iter().filter(|_| format >= Format::V2).map(digest).collect(),
+            request_digests: self.requests.iter().map(digest).collect(),
             usage: self.usage.iter().map(|(meter, amount)| meter.to_proto(*amount)).collect(),
             notices: std::mem::take(&mut self.notices),
             history_bytes: self.history_bytes,
@@ -129,40 +128,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_requests_asked_for_is_recorded_from_format_2_on() {
+    fn what_requests_asked_for_is_recorded() {
         let mut batch = Batch::new(RunUid(7), 3, None);
         batch.requests.insert("approve".to_owned(), [9; 16]);
         let key = RunKey::new("n", "r");
-        let (first, second) = (batch.record(&key, Format::V1), batch.record(&key, Format::V2));
-        assert_eq!((first.request_ids.as_slice(), first.request_digests.len()), (&["approve".to_owned()][..], 0));
-        assert_eq!(second.request_digests["approve"], [9; 16].as_slice());
+        let record = batch.record(&key);
+        assert_eq!(record.request_ids, ["approve"]);
+        assert_eq!(record.request_digests["approve"], [9; 16].as_slice());
     }
 
     #[test]
-    fn a_large_output_is_a_value_from_format_5_on() {
+    fn a_large_output_is_a_value() {
         let output = Some(quorus_engine::Payload { data: vec![b'1'; 5_000].into(), encoding: String::new() });
         let (status, reason) = (quorus_engine::RunStatus::Succeeded, String::new());
         let kind = EventKind::RunEnded { status, output, failure: None, principal: None, reason, unknown_result: false };
-        for (format, values) in [(Format::V4, 0), (Format::V5, 1)] {
-            let mut batch = Batch::new(RunUid(7), 3, None);
-            assert!(batch.encode(&[Event { time: quorus_engine::Timestamp(1), kind: kind.clone() }], format) > 5_000);
-            assert_eq!(batch.record(&RunKey::new("n", "r"), format).values.len(), values);
-        }
+        let mut batch = Batch::new(RunUid(7), 3, None);
+        assert!(batch.encode(&[Event { time: quorus_engine::Timestamp(1), kind }]) > 5_000);
+        assert_eq!(batch.record(&RunKey::new("n", "r")).values.len(), 1);
     }
 
     #[test]
     fn from_format_3_on_a_run_is_named_only_where_replicas_need_it() {
         let key = RunKey::new("n", "r");
-        let names = |batch: &mut Batch, format| {
-            let log::RunBatch { namespace, run_id, .. } = batch.record(&key, format);
+        let names = |batch: &mut Batch| {
+            let log::RunBatch { namespace, run_id, .. } = batch.record(&key);
             (namespace, run_id)
         };
         let (named, unnamed) = (("n".to_owned(), "r".to_owned()), (String::new(), String::new()));
         let mut batch = Batch::new(RunUid(7), 3, None);
-        assert_eq!(names(&mut batch, Format::V2), named);
-        assert_eq!(names(&mut batch, Format::V3), unnamed);
+        assert_eq!(names(&mut batch), unnamed);
         batch.requests.insert("approve".to_owned(), [9; 16]);
-        assert_eq!(names(&mut batch, Format::V3), named, "its request ids are stored under the run's name");
-        assert_eq!(names(&mut Batch::new(RunUid(7), 0, None), Format::V3), named, "a start");
+        assert_eq!(names(&mut batch), named, "its request ids are stored under the run's name");
+        assert_eq!(names(&mut Batch::new(RunUid(7), 0, None)), named, "a start");
     }
 }

@@ -51,7 +51,7 @@ fn end(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, outcome: Outcome
 impl<'d> Decider<'_, 'd, '_> {
     /// True if an attempt that times out is asked to stop first. Otherwise it loses its lease at once.
     pub(super) fn stops_before_timeout(&self, instance: &Instance<'d>) -> bool {
-        let Some(task) = instance.step.kind.task().filter(|_| self.context.format >= 6) else { return false };
+        let Some(task) = instance.step.kind.task() else { return false };
         task.grace(self.context.cancel_grace, true).0 > 0 || task.is_awaited(self.draft.run.plan(), self.draft.head().parent.is_some())
     }
 

@@ -32,7 +32,6 @@ pub(super) fn signal(
         return Err(Rejection::TooManySignals);
     }
     let (name_of, id, payload) = (name.to_owned(), id.to_owned(), payload.cloned());
-    let with_start = with_start && decider.context.format >= 6;
     decider.push(EventKind::SignalReceived { name: name_of, id, payload, principal: principal.clone(), with_start });
     let key = SignalKey { name: name.into(), seq: decider.draft.head().seq };
     decider.offer(&key);

@@ -28,12 +28,6 @@ pub(crate) trait Steps {
     fn input_schema(&self) -> Option<&serde_json::Value>;
     /// Notes that an expression reads this flag of an output, and so allows the cut that the flag tells of.
     fn allow_cut(&self, _output: Root, _flag: &'static str) {}
-    /// Notes that an expression reads this member of a step's output.
-    fn note_member(&self, _step: usize, _member: &str) {}
-    /// Notes that an expression reads this member of `run`.
-    fn note_run_member(&self, _member: &str) {}
-    /// Notes that an expression reads the details of a step's failure.
-    fn note_details(&self) {}
     /// Counts the source of an expression. False if no more can be compiled, which the implementation reports.
     fn has_room_for(&self, _source: &str) -> bool {
         true
@@ -105,8 +99,8 @@ pub(super) struct Checker<'a> {
     pub(super) output_guarded: bool,
     /// Variables of the comprehensions around the current node.
     pub(super) variables: Vec<String>,
-    /// The newest extension of CEL that the expression calls.
-    pub(super) extension: Option<&'static str>,
+    /// True if the expression calls an extension of CEL.
+    pub(super) calls_extension: bool,
     /// The part for the next variable.
     pub(super) part: Option<(Vec<Segment>, bool)>,
 }
@@ -236,12 +230,8 @@ impl Checker<'_> {
             && key == "details"
         {
             path.root = Root::DetailedError(step);
-            self.steps.note_details();
         }
         self.check_schema(id, &path, presence);
-        if let (Root::Output(step), Some(Segment::Key(member))) = (path.root, path.segments.first()) {
-            self.steps.note_member(step, member);
-        }
         if path.root == Root::This {
             match path.segments.first() {
                 Some(Segment::Key(field)) if field == "output" && presence => self.output_guarded = true,
@@ -293,7 +283,6 @@ impl Checker<'_> {
                     self.flaw(id, "unknown-field", format!("`run` has no `{field}` here"), Some(hint));
                     return None;
                 }
-                self.steps.note_run_member(first.as_deref().unwrap_or_default());
                 let end = match first.as_deref() {
                     Some("status") => Some((Root::RunStatus, "run.status")),
                     Some("error") => Some((Root::RunError, "run.error")),

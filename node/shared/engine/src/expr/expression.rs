@@ -60,8 +60,8 @@ pub(crate) struct Expression {
     source: String,
     node: IdedExpr,
     bindings: Vec<Binding>,
-    /// The newest extension of CEL that the expression calls. If there is one, the expression is metered.
-    extension: Option<&'static str>,
+    /// True if the expression calls an extension of CEL. Then it is metered.
+    calls_extension: bool,
 }
 
 impl Expression {
@@ -96,14 +96,14 @@ impl Expression {
             output_reads: vec![],
             output_guarded: false,
             variables: vec![],
-            extension: None,
+            calls_extension: false,
             part: None,
         };
         let mut node = checker.rewrite(node, 0);
-        let Checker { bindings, mut flaws, references, output_reads, output_guarded, extension, .. } = checker;
+        let Checker { bindings, mut flaws, references, output_reads, output_guarded, calls_extension, .. } = checker;
         super::hints::explain_dashes(source, &mut flaws);
         flaws.extend(super::hints::dashed_run(source));
-        if extension.is_some() {
+        if calls_extension {
             meter::instrument(&mut node);
         } else if let Err(reason) = cost::check(&node, Vec::new()) {
             // The documents are not known yet and count as empty, so this finds only expressions
@@ -116,7 +116,7 @@ impl Expression {
         incomplete::allowed_by(source, &bindings).for_each(|(output, flag)| steps.allow_cut(output, flag));
         let unguarded_output = (!output_guarded).then(|| output_reads.first().copied()).flatten();
         Ok((
-            Self { source: source.to_owned(), node, bindings, extension },
+            Self { source: source.to_owned(), node, bindings, calls_extension },
             Noted { references, warnings: flaws, unguarded_output, output_guarded },
         ))
     }
@@ -126,9 +126,9 @@ impl Expression {
         &self.source
     }
 
-    /// The newest function that the expression calls and that is not one of CEL's standard functions.
-    pub(crate) fn extension(&self) -> Option<&'static str> {
-        self.extension
+    #[cfg(test)]
+    pub(crate) fn calls_extension(&self) -> bool {
+        self.calls_extension
     }
 
     /// The paths that the expression reads. With each: whether it only asks if the path exists.
@@ -211,7 +211,7 @@ impl Expression {
             }
         }
         self.estimate(sizes).map_err(|reason| self.error(reason))?;
-        let meter = self.extension.map(|_| Meter::install(&mut context));
+        let meter = self.calls_extension.then(|| Meter::install(&mut context));
         let result = cel::Value::resolve_val(&self.node, &context);
         meter.map_or(Ok(()), |meter| meter.check()).map_err(|reason| self.error(reason))?;
         match result {
@@ -246,7 +246,7 @@ impl Expression {
 
     /// The cost that is known before the evaluation, in rounds.
     fn estimate(&self, sizes: Vec<(String, cost::Size)>) -> Result<f64, String> {
-        if self.extension.is_some() { cost::check_reading(sizes) } else { cost::check(&self.node, sizes) }
+        if self.calls_extension { cost::check_reading(sizes) } else { cost::check(&self.node, sizes) }
     }
 
     /// Refuses a value with the marker of a secret or an encrypted value anywhere in a text. An extension could cut or encode the
@@ -304,7 +304,7 @@ impl Expression {
                     format!("`{path}` is encrypted, or has encrypted parts; an expression can only pass such a value on, as `${{{path}}}`");
                 return Err(self.error(reason));
             }
-            if let Some(value) = (self.extension.is_some() && !presence).then(|| path.find(document)).flatten() {
+            if let Some(value) = (self.calls_extension && !presence).then(|| path.find(document)).flatten() {
                 self.check_markers(binding, value)?;
             }
             sizes.push((binding.name.clone(), value.map(cost::measure).unwrap_or_default()));
@@ -315,7 +315,7 @@ impl Expression {
                 context.add_variable_as_val(binding.name.clone(), value);
             }
         }
-        let meter = self.extension.map(|_| Meter::install(&mut context));
+        let meter = self.calls_extension.then(|| Meter::install(&mut context));
         let result = cel::Value::resolve_val(&self.node, &context);
         if let Some(meter) = meter {
             let spent = scope.spend(meter.rounds());

@@ -40,11 +40,6 @@ impl Formula {
         compile(source, &NoSteps(None), &Reading { named: &named, ..Reading::default() }).map(Self)
     }
 
-    /// The newest function that it calls and that is not one of CEL's standard functions.
-    pub fn extension(&self) -> Option<&'static str> {
-        self.0.extension()
-    }
-
     /// Evaluates to JSON. `documents` are in the order of the names.
     ///
     /// # Errors
@@ -66,7 +61,6 @@ impl Formula {
 #[derive(Debug)]
 pub struct FormulaTemplate {
     template: Template,
-    extension: Option<&'static str>,
 }
 
 impl FormulaTemplate {
@@ -97,14 +91,9 @@ impl FormulaTemplate {
         let named: Vec<_> = names.iter().map(|name| (*name, None)).collect();
         let (template, found) = compile(&Reading { named: &named, ..Reading::default() });
         if found.flaws.is_empty() {
-            return Ok(Self { template, extension: found.extension });
+            return Ok(Self { template });
         }
         Err(found.flaws.into_iter().map(|Located { path, what }| what.into_problem(path)).collect())
-    }
-
-    /// The newest function that it calls and that is not one of CEL's standard functions.
-    pub fn extension(&self) -> Option<&'static str> {
-        self.extension
     }
 
     /// Renders to JSON. `documents` are in the order of the names.
@@ -221,11 +210,6 @@ impl ResponseValue {
         let named: [(&str, Option<&[&str]>); 1] = [("response", Some(&["body", "headers", "status"]))];
         let reading = Reading { named: &named, ..Reading::default() };
         compile(source, &NoSteps(None), &reading).map(Self)
-    }
-
-    /// The newest function that it calls and that is not one of CEL's standard functions.
-    pub(crate) fn extension(&self) -> Option<&'static str> {
-        self.0.extension()
     }
 
     /// Extracts the number, which may be infinite or NaN (0/0). `None` if the value is null.

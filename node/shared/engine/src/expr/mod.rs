@@ -59,7 +59,6 @@ pub(crate) use expression::{Expression, ParseCache, Scope};
 pub use formula::{Formula, FormulaTemplate, GateCondition, ResponseValue};
 #[cfg(test)]
 pub(crate) use functions::table;
-pub use functions::{format_of_extension, newer_extension};
 pub use incomplete::INCOMPLETE_MEMBER;
 pub(crate) use path::Root;
 pub(crate) use placed::Syntax;

@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::check::{Flaw, StepReference, Steps};
 use super::command::{self, Command};
 use super::expression::Expression;
-use super::newer_extension;
 use super::placed::Syntax;
 use super::reading::Reading;
 use super::secret::{Secret, SecretReferences, secret, secret_marker};
@@ -73,8 +72,6 @@ pub(crate) struct Found {
     /// Positions that read `self.output` without checking whether it exists.
     pub(crate) unguarded_outputs: Vec<Located<Option<usize>>>,
     pub(crate) secrets: SecretReferences,
-    /// The newest extension of CEL that an expression calls.
-    pub(crate) extension: Option<&'static str>,
 }
 
 impl Template {
@@ -116,17 +113,6 @@ impl Template {
     /// Builds an array from elements that were compiled separately.
     pub(crate) fn array(elements: Vec<Self>) -> Self {
         if elements.iter().all(is_literal) { literal_array(elements) } else { Self::Array(elements) }
-    }
-
-    /// True for an object that has this member.
-    pub(crate) fn has_member(&self, name: &str) -> bool {
-        let members = match self {
-            Self::Literal(value) => return value.get(name).is_some(),
-            Self::Object(members) => members.as_slice(),
-            Self::Command(command) => command.members(),
-            Self::Value(_) | Self::Text(_) | Self::Placed(..) | Self::Array(_) => &[],
-        };
-        members.iter().any(|(key, _)| key == name)
     }
 
     /// True if both templates were compiled from the same text.
@@ -320,7 +306,6 @@ impl Compiler<'_> {
     fn expression(&mut self, source: &str, start: usize) -> Option<Expression> {
         match Expression::compile(source, self.steps, self.reading) {
             Ok((expression, noted)) => {
-                self.found.extension = newer_extension(self.found.extension, expression.extension());
                 for reference in noted.references {
                     let what = StepReference { offset: reference.offset.map(|offset| start + offset), ..reference };
                     self.found.references.push(Located { path: self.path.clone(), what });

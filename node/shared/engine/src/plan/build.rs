@@ -47,8 +47,7 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
         return Err(vec![Problem::error("spec.steps", "too-large", message).with_hint(hint)]);
     }
     let allowed_cuts = compiler.allowed_cuts();
-    let (since_format_4, since_format_6) = (compiler.since_format_4(), compiler.since_format_6());
-    let Compiler { mut problems, reads, extension, since_format_5, .. } = compiler;
+    let Compiler { mut problems, reads, .. } = compiler;
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
         reads::check(&flat, reads, &mut Ancestors::new(&edges, &graph.order), &mut problems);
@@ -98,10 +97,6 @@ pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<P
         finally: flat.finally.clone(),
         on_attention: flat.on_attention.clone(),
         warnings: problems,
-        extension,
-        since_format_4,
-        since_format_5,
-        since_format_6,
         output,
         search,
         allowed_cuts,

@@ -12,7 +12,7 @@ use super::{Problem, braces, outputs};
 use crate::expr::{
     Constants, Expression, Flaw, Found, Located, ParseCache, Reading, Root, SecretReferences, StepReference, Steps, Template, shared,
 };
-use crate::{Definition, Kind, TEMPLATE_SEPARATOR, newer_extension};
+use crate::{Definition, Kind, TEMPLATE_SEPARATOR};
 
 /// Finds steps by id for the expression compiler. Offers ids for hints only a limited number of
 /// times.
@@ -29,8 +29,6 @@ struct Ids<'d> {
     /// For each step that is read, the schema that follows from what it says.
     outputs: Vec<OnceCell<Option<Value>>>,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
-    since_format_4: OnceCell<String>,
-    reads_details: Cell<bool>,
 }
 
 impl Steps for Ids<'_> {
@@ -68,23 +66,6 @@ impl Steps for Ids<'_> {
 
     fn allow_cut(&self, output: Root, flag: &'static str) {
         self.allowed_cuts.borrow_mut().insert((output, flag));
-    }
-
-    fn note_member(&self, step: usize, member: &str) {
-        let step = self.flat.vertices[step].step().filter(|step| step.output_schema.is_none());
-        if step.and_then(|step| step.kind.as_ref()).is_some_and(|kind| outputs::came_with_format_4(kind, member)) {
-            self.since_format_4.get_or_init(|| format!("`output.{member}`"));
-        }
-    }
-
-    fn note_run_member(&self, member: &str) {
-        if matches!(member, "depth" | "dry_run") {
-            self.since_format_4.get_or_init(|| format!("`run.{member}`"));
-        }
-    }
-
-    fn note_details(&self) {
-        self.reads_details.set(true);
     }
 
     fn has_room_for(&self, source: &str) -> bool {
@@ -130,10 +111,6 @@ pub(super) struct Compiler<'d> {
     pub(super) secrets: SecretReferences,
     /// True if the condition of the current compensation checks whether `self.output` exists.
     pub(super) output_guarded: bool,
-    /// The newest extension of CEL that an expression calls.
-    pub(super) extension: Option<&'static str>,
-    /// The first thing that was a mistake before format 5.
-    pub(super) since_format_5: Option<String>,
     ids: Ids<'d>,
 }
 
@@ -149,20 +126,8 @@ impl<'d> Compiler<'d> {
             parse_cache: ParseCache::default(),
             outputs: vec![OnceCell::new(); flat.vertices.len()],
             allowed_cuts: RefCell::default(),
-            since_format_4: OnceCell::new(),
-            reads_details: Cell::new(false),
         };
-        Self {
-            definition,
-            flat,
-            problems,
-            reads: Vec::new(),
-            secrets: SecretReferences::default(),
-            output_guarded: false,
-            extension: None,
-            since_format_5: None,
-            ids,
-        }
+        Self { definition, flat, problems, reads: Vec::new(), secrets: SecretReferences::default(), output_guarded: false, ids }
     }
 
     /// True if expressions were left out for lack of room.
@@ -178,21 +143,6 @@ impl<'d> Compiler<'d> {
     /// The outputs whose cut the compiled expressions allow, each with the flag that they read.
     pub(super) fn allowed_cuts(&self) -> BTreeSet<(Root, &'static str)> {
         self.ids.allowed_cuts.take()
-    }
-
-    /// Notes something that was a mistake before format 4.
-    pub(super) fn needs_format_4(&self, what: &str) {
-        self.ids.since_format_4.get_or_init(|| what.to_owned());
-    }
-
-    /// The first thing that was noted so.
-    pub(super) fn since_format_4(&self) -> Option<String> {
-        self.ids.since_format_4.get().cloned()
-    }
-
-    /// The first thing in an expression that had no value before format 6.
-    pub(super) fn since_format_6(&self) -> Option<String> {
-        self.ids.reads_details.get().then(|| "`error.details`".to_owned())
     }
 
     /// Compiles a CEL expression. `below` is its path relative to `at`, such as `.if`.
@@ -217,7 +167,6 @@ impl<'d> Compiler<'d> {
                     self.unguarded(path, offset);
                 }
                 self.output_guarded |= noted.output_guarded;
-                self.extension = newer_extension(self.extension, expression.extension());
                 Some(expression)
             }
             Err(flaws) => {
@@ -255,7 +204,6 @@ impl<'d> Compiler<'d> {
             self.unguarded(format!("{path}{inner}"), what);
         }
         self.secrets.extend(found.secrets);
-        self.extension = newer_extension(self.extension, found.extension);
         template
     }
 

@@ -103,8 +103,3 @@ fn shape(template: &Value) -> Value {
     let Value::Object(members) = template else { return Value::Bool(true) };
     json!({"properties": members.iter().map(|(name, member)| (name.as_str(), shape(member))).collect::<Value>()})
 }
-
-/// True if it was a mistake to read this member of the output before format 4.
-pub(super) fn came_with_format_4(kind: &Kind, member: &str) -> bool {
-    matches!((kind, member), (Kind::Http(_), "body_encoding" | "hidden_headers") | (Kind::Gate(_), "warnings"))
-}

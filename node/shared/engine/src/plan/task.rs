@@ -65,12 +65,6 @@ impl PlannedTask {
         self.route.is_some()
     }
 
-    /// True if the task is a command that names its `interpreter`.
-    pub fn has_interpreter(&self) -> bool {
-        matches!(self.task_type.as_str(), COMMAND_TASK | CONTAINER_TASK)
-            && self.with.as_ref().is_some_and(|with| with.has_member("interpreter"))
-    }
-
     /// The queue of the task, or that of each pool. Without a `route`, they are as written.
     pub fn queues<'t>(&'t self, route: Option<&'t Route>) -> impl Iterator<Item = &'t str> {
         (0..self.pools.len().max(1)).map(move |pool| self.queue_of_pool(pool, route))

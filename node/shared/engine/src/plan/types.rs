@@ -55,14 +55,6 @@ pub struct Plan {
     pub on_attention: Vec<usize>,
     /// Warnings about the definition.
     pub warnings: Vec<Problem>,
-    /// The newest function that an expression calls and that is not one of CEL's standard functions.
-    pub extension: Option<&'static str>,
-    /// The first thing in an expression that was a mistake before format 4, such as "a secret in `body`".
-    pub since_format_4: Option<String>,
-    /// The same for format 5.
-    pub since_format_5: Option<String>,
-    /// The first thing in an expression that had no value before format 6.
-    pub since_format_6: Option<String>,
     pub(crate) output: Option<Template>,
     pub(crate) search: Vec<super::SearchValue>,
     /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.

@@ -82,15 +82,6 @@ impl Policy {
         self.conditions().filter_map(|condition| condition.as_ref().err()).flatten().cloned().collect()
     }
 
-    /// True if a condition names the `selectors` of a step, which nodes before format 6 don't know.
-    pub fn reads_selectors(&self) -> bool {
-        let PolicyDefinition { matches, require, except, .. } = &self.definition;
-        let names_them = |source: &String| source.contains("selectors");
-        let without = variables::types_before_selectors(self.definition.at);
-        let mut sources = [matches, require].into_iter().chain(except.iter().map(|exception| &exception.when));
-        sources.any(|source| names_them(source) && Condition::compile(source, &without).is_err())
-    }
-
     fn conditions(&self) -> impl Iterator<Item = &Compiled> {
         self.matches.iter().chain([&self.require]).chain(&self.except)
     }

@@ -94,15 +94,6 @@ impl<'a> PolicySubject<'a> {
 
 /// The variables at a point, with their types.
 pub(super) fn types(at: PolicyPoint) -> Vec<(&'static str, Type)> {
-    types_of_format(at, true)
-}
-
-/// The same for nodes before format 6.
-pub(super) fn types_before_selectors(at: PolicyPoint) -> Vec<(&'static str, Type)> {
-    types_of_format(at, false)
-}
-
-fn types_of_format(at: PolicyPoint, has_selectors: bool) -> Vec<(&'static str, Type)> {
     use Type::{Any, Bool, Number, Object, Text, Word};
     let (texts, labels) = (|| Type::list(Text), || Type::Map(Box::new(Text)));
     let caller = ("caller", Object(vec![("subject", Text), ("issuer", Text), ("roles", texts()), ("verified", Bool)]));
@@ -117,8 +108,8 @@ fn types_of_format(at: PolicyPoint, has_selectors: bool) -> Vec<(&'static str, T
         ("labels", labels()),
         ("hosts", texts()),
         ("with", Any),
+        ("selectors", labels()),
     ];
-    step.extend(has_selectors.then(|| ("selectors", labels())));
     if at == PolicyPoint::Apply {
         workflow.extend([("owner", Text), ("runbook", Text), ("description", Text), ("timeout", Text), ("spec", Any)]);
         step.extend([("parent", Text), ("needs", texts()), ("timeout", Text), ("after_approval", Bool), ("spec", Any)]);

@@ -202,14 +202,14 @@ fn a_workflow_that_starts_itself_fails_at_depth_1000() {
 
 #[test]
 fn a_terminated_run_reports_an_unknown_result_only_if_its_child_has_a_task_that_runs_once() {
-    for (fail_on_crash, format, reported) in [(true, 6, true), (false, 6, false), (true, 5, false)] {
+    for (fail_on_crash, reported) in [(true, true), (false, false)] {
         let task = crate::TaskDefinition { task_type: "pay".to_owned(), fail_on_crash, ..Default::default() };
         let below = planned(&of(vec![step("pay", Kind::Task(task))]));
         let plan = planned(&of(vec![step("it", child("below", ""))]));
         let Ok(behind) = approvals_behind(&plan, &BTreeMap::new(), |_, _| Ok::<_, Infallible>(FoundDefinition::Plan(below.clone())));
         let info = crate::RunInfo { parent: Some(crate::Parent::default()), ..Default::default() };
         let mut world = World::new(plan, info);
-        (world.behind, world.format) = (behind, format);
+        world.behind = behind;
         world.start();
         world.act(&Command::Terminate { principal: person(&[]), reason: String::new() }).unwrap();
         assert_eq!(world.run.head().unknown_result, reported);

@@ -49,7 +49,6 @@ fn the_condition_of_a_gate_gets_what_it_reads_of_the_run() {
         ("value < input.limits[0] + steps.a.output.base", json!({"input": {"limits": [5]}, "steps": {"a": {"output": {"base": 10}}}})),
         ("value < (has(input.most) ? input.most : 15)", json!({"input": input})),
     ] {
-        assert!(plan(&definition(condition)).unwrap().since_format_4.is_some());
         let mut world = World::of(&definition(condition), &input);
         world.start();
         let request: Value = serde_json::from_slice(&world.state("calm").input.as_ref().unwrap().data).unwrap();

@@ -82,9 +82,9 @@ fn the_manual_lists_all_functions() {
             let table::Function { usage, meaning, example, is_extension } = function;
             assert!(example.contains(&format!("{}(", function.name())) && flaws(example).is_empty(), "{example}");
             let expression = compile(example);
-            assert_eq!(expression.extension().is_some(), *is_extension, "{example}");
+            assert_eq!(expression.calls_extension(), *is_extension, "{example}");
             let value = expression.evaluate(&Input::new(&json!({}))).unwrap();
-            writeln!(rows, "| `{usage}`{} | {meaning} | `{example}` | `{value}` |", if *is_extension { " *" } else { "" }).unwrap();
+            writeln!(rows, "| `{usage}` | {meaning} | `{example}` | `{value}` |").unwrap();
         }
         let mark = format!("<!-- functions: {topic} -->\n");
         let start = manual.find(&mark).unwrap() + mark.len();

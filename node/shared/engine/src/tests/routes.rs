@@ -88,7 +88,6 @@ fn policies_judge_the_results() {
         let require = "step.queue != 'prod' && !('prod' in step.queues) && step.selectors.region == 'eu'".into();
         let policy = PolicyDefinition { name: "p".into(), at: PolicyPoint::Step, require, mode: PolicyMode::Enforce, ..Default::default() };
         let mut world = World::of(&workflow(task("${input.q}", "${input.r}")), &json!({"q": queue, "r": region}));
-        assert!(Policy::new(policy.clone()).reads_selectors());
         world.policies = Policies::new([Policy::new(policy).into()]);
         world.start();
         world.state("a").status

@@ -62,7 +62,6 @@ impl Script {
             "ended" => self.ended.push(ended(&args)),
             "wait" => self.world().now = self.world().now.plus(duration(args.at(0))),
             "seed" => self.world().seed = args.at(0).parse().unwrap(),
-            "format" => self.world().format = args.at(0).parse().unwrap(),
             "restore" => self.world().restores += 1,
             "used_by_all" => self.world().used_by_all = amount(Some(args.at(0))),
             "show" => return show::run(&self.world().run),

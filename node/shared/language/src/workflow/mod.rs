@@ -9,7 +9,6 @@ pub(crate) mod compile;
 pub(crate) mod defaults;
 pub(crate) mod engine;
 mod failures;
-pub(crate) mod format;
 pub(crate) mod header;
 pub(crate) mod item;
 pub(crate) mod load;

@@ -1,6 +1,6 @@
 //! Tests `defaults`, `constants`, and the texts for people: what steps get, and where mistakes are reported.
 
-use quorus_language::{compile, item_workflow, needed_format};
+use quorus_language::{compile, item_workflow};
 
 use crate::language::{only, plan};
 
@@ -61,7 +61,6 @@ fn defaults_mean_the_same_as_writing_them_at_each_step() {
     );
     assert_eq!(short.definition, long.definition);
     assert!(short.warnings.is_empty(), "{:?}", short.warnings);
-    assert_eq!(needed_format(&short.workflow).map(|needed| needed.format), Some(4));
 }
 
 #[test]
@@ -151,7 +150,6 @@ fn the_defaults_for_containers_reach_templates_and_come_before_a_step_s_profiles
     let short = plan(&text(defaults, "{env: {B: own}, profiles: '${input.more}'}"));
     assert_eq!(short.definition, plan(&text("", "{env: {B: own, A: a}, profiles: [all, '${input.more}'], image: i}")).definition);
     assert!(short.warnings.is_empty(), "{:?}", short.warnings);
-    assert_eq!(needed_format(&short.workflow).map(|needed| needed.format), Some(6));
     let computed = text("defaults: {container: {env: {A: '${input.a}'}}},", "{image: i}");
     only("expression-not-allowed", &computed.replace("use: t", "«use»: {name: t}"));
 }

@@ -1,6 +1,6 @@
 //! Tests that first guesses are corrected, and that definitions which are right get no warning.
 
-use quorus_language::{Schema, load, needed_format, render_all, with_defaults};
+use quorus_language::{Schema, load, render_all, with_defaults};
 use serde_json::json;
 
 fn workflow(spec: &str) -> String {
@@ -103,15 +103,6 @@ fn words_of_other_tools_lead_to_ours_in_one_error() {
         let rendered = render_all(&found, &text, false);
         assert!(found.len() == 1 && rendered.contains(advice), "{spec}\n{rendered}");
     }
-}
-
-#[test]
-fn older_nodes_get_neither_an_interpreter_nor_checked_formats() {
-    let needed = |spec: &str| needed_format(&load(&workflow(spec), "x").unwrap().workflow).map(|needed| needed.format);
-    for spec in [command("command: a, interpreter: bash"), command("command: 'a(${input.b})', interpreter: python")] {
-        assert_eq!(needed(&spec), Some(6), "{spec}");
-    }
-    assert_eq!([needed("input_schema: {checkFormats: true}"), needed("input_schema: {checkFormats: false}")], [Some(6), None]);
 }
 
 #[test]

@@ -286,28 +286,6 @@ fn a_misspelt_output_of_a_command_and_a_number_that_changes_are_warned_of() {
 }
 
 #[test]
-fn what_dry_runs_have_brought_waits_for_format_4() {
-    let needs = |steps: &str| quorus_language::needed_format(&plan(&format!("{{steps: [{steps}]}}")).workflow).map(|needed| needed.feature);
-    assert_eq!(needs("{id: a, read_only: true, http: {url: 'http://x'}}").unwrap(), "the field `read_only`");
-    assert_eq!(needs("{id: a, set: '${run.dry_run}'}").unwrap(), "`run.dry_run`");
-    assert_eq!(needs("{id: a, set: '${run.depth}'}").unwrap(), "`run.depth`");
-    assert_eq!(needs("{id: a, set: '${run.id}'}"), None);
-}
-
-#[test]
-fn what_older_nodes_refuse_in_a_request_waits_for_format_4() {
-    let needs = |steps: &str| quorus_language::needed_format(&plan(&format!("{{steps: [{steps}]}}")).workflow).map(|needed| needed.feature);
-    assert_eq!(needs("{id: a, http: {url: 'http://x', body: {a: '${ secrets.a }'}}}").unwrap(), "a secret in `body`");
-    assert_eq!(needs("{id: a, http: {url: 'http://x', headers: {a: '${secrets.a}'}, body: ['$${secrets.a}', '${input.secrets}']}}"), None);
-    let reader = "{id: a, http: {url: 'http://x'}}, {id: b, needs: [a], set: '${has(steps.a.output.body_encoding)}'}";
-    assert_eq!(needs(reader).unwrap(), "`output.body_encoding`");
-    let gate = "{id: a, gate: {queries: {up: {prometheus: {url: 'http://x', query: up}}}, condition: 'values.up > 0.0'}}";
-    let reader = "{id: b, needs: [a], set: '${has(steps.a.output.warnings)}'}";
-    assert_eq!(needs(&format!("{gate}, {reader}")).unwrap(), "`output.warnings`");
-    assert_eq!(needs(&format!("{{id: a, task: {{type: lint}}}}, {reader}")), None, "the output of a task could always have this member");
-}
-
-#[test]
 fn a_guard_is_not_bound_to_nodes_that_may_be_missing() {
     let text = workflow(
         "
@@ -332,13 +310,4 @@ fn the_values_of_an_approval_are_checked_like_other_paths() {
     for schema in ["{ticket: {type: string}}", "{properties: {pin: {writeOnly: true}}}", "{properties: {a: {type: text}}}"] {
         assert_eq!(load(&workflow(&format!("{{steps: [{}]}}", ask(schema))), "x.yaml").unwrap_err()[0].code, "invalid-schema", "{schema}");
     }
-}
-
-#[test]
-fn details_of_failures_need_format_6() {
-    let format = |path: &str| {
-        let loaded = plan(&format!("{{steps: [{{id: a, task: {{type: t}}}}], finally: [{{id: b, set: '${{steps.a.{path}}}'}}]}}"));
-        quorus_language::needed_format(&loaded.workflow).map(|needed| needed.format)
-    };
-    assert_eq!((format("error"), format("error.details.status")), (None, Some(6)));
 }

@@ -6,7 +6,6 @@ mod cel_spec;
 mod defaults;
 mod diagnostics;
 mod examples;
-mod formats;
 mod growth;
 mod guesses;
 mod http_auth;

@@ -1,37 +1,37 @@
 //! Tests which steps get `on_crash: fail`, and the warnings about steps that can be executed twice.
 
-use quorus_language::{Library, Loaded, needed_format};
+use quorus_language::{Library, Loaded};
 
 fn load(spec: &str) -> Loaded {
     let text = format!("{{api_version: quorus/v1, kind: Workflow, metadata: {{name: x}}, spec: {{{spec}}}}}");
     Library::default().warning_of_repeats().load(&text, "x.yaml").unwrap_or_else(|found| panic!("{spec}: {found:?}"))
 }
 
-/// The steps with `on_crash: fail`, and the format that the workflow needs.
-fn once(spec: &str) -> (String, u32) {
+/// The steps with `on_crash: fail`.
+fn once(spec: &str) -> String {
     let loaded = load(spec);
     let steps = loaded.plan.steps.iter().filter(|step| step.kind.task().is_some_and(|task| task.fail_on_crash));
     let mut ids: Vec<_> = steps.map(|step| step.id.to_string()).collect();
     ids.sort();
-    (ids.join(" "), needed_format(&loaded.workflow).unwrap().format)
+    ids.join(" ")
 }
 
 #[test]
 fn steps_compensations_and_templates_get_it() {
-    assert_eq!(once("steps: [{id: a, task: {type: t}, compensate: {task: {type: t, on_crash: fail}}}]"), ("a:compensate".into(), 6));
+    assert_eq!(once("steps: [{id: a, task: {type: t}, compensate: {task: {type: t, on_crash: fail}}}]"), "a:compensate");
     let steps = "steps: [{id: a, task: {type: t}, compensate: {task: {type: t}}}, {id: b, task: {type: t, on_crash: retry}}, \
                  {id: c, task: {type: t}, read_only: true}, {id: d, http: {url: 'https://example.com'}}]";
-    assert_eq!(once(&format!("defaults: {{on_crash: fail}}, {steps}")), ("a a:compensate d".into(), 6));
-    assert_eq!(once(&format!("defaults: {{task: {{on_crash: fail}}}}, {steps}")).0, "a a:compensate c");
+    assert_eq!(once(&format!("defaults: {{on_crash: fail}}, {steps}")), "a a:compensate d");
+    assert_eq!(once(&format!("defaults: {{task: {{on_crash: fail}}}}, {steps}")), "a a:compensate c");
     let used = format!("templates: {{t: {{{steps}}}}}, steps: [{{id: u, use: {{name: t, defaults: {{on_crash: fail}}}}}}]");
-    assert_eq!(once(&used).0, "u-a u-a:compensate u-d");
+    assert_eq!(once(&used), "u-a u-a:compensate u-d");
 }
 
 #[test]
 fn shipped_templates_have_it() {
     let spec = "steps: [{id: b, use: quorus/sql, with: {database: d, sql: s}}, \
                 {id: c, needs: [b], use: quorus/terraform, with: {folder: f, approvers: [r]}}]";
-    assert_eq!(once(spec).0, "b-sql c-apply");
+    assert_eq!(once(spec), "b-sql c-apply");
     assert!(load(spec).warnings.is_empty());
 }
 

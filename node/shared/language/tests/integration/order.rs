@@ -1,6 +1,6 @@
 //! Tests `sequential`, and the warnings about steps that begin at once.
 
-use quorus_language::{Library, item_workflow, needed_format};
+use quorus_language::{Library, item_workflow};
 
 use crate::language::plan;
 
@@ -25,7 +25,6 @@ fn each_step_waits_for_the_one_before_it_in_all_lists_but_races_and_templates() 
         two("r"),
     ));
     assert_eq!(needs(&loaded.plan), ["e2: e1", "free: each", "race: free", "u: each race", "v: u", "v-s2: v-s1"]);
-    assert_eq!(needed_format(&loaded.workflow).unwrap().format, 6);
     assert!(loaded.workflow.spec.as_ref().unwrap().steps[1].needs.is_empty(), "the definition stays as it was written");
     let item = item_workflow(&loaded.workflow, "each", "").unwrap();
     assert!(needs(&quorus_language::check(&item.workflow).0.unwrap()).contains(&"e2: e1".to_owned()));

@@ -32,13 +32,13 @@ struct World {
     now: Millis,
     sequences: BTreeMap<u64, u64>,
     spent: BTreeSet<LimitRef>,
-    /// What group 0 stores. `None` before format 4.
-    reserved: Option<Reservations>,
+    /// What group 0 stores.
+    reserved: Reservations,
 }
 
 impl World {
     fn begin(now: Millis) -> Self {
-        let reserved = Some(Reservations::new());
+        let reserved = Reservations::new();
         let coordinator = LimitCoordinator::new(TIMES, now, 3, reserved.clone());
         Self { coordinator, now, sequences: BTreeMap::new(), spent: BTreeSet::new(), reserved }
     }
@@ -61,10 +61,10 @@ impl World {
 
     /// Stores the reservations that the coordinator asks for, by the rules of group 0.
     fn reserve(&mut self) {
-        let (Some(wanted), Some(reserved)) = (self.coordinator.begin_reserving(self.now), &mut self.reserved) else { return };
+        let Some(wanted) = self.coordinator.begin_reserving(self.now) else { return };
         for (limit, full_at) in &wanted {
-            let full_at = reserved.remove(limit).map_or(*full_at, |known| known.max(*full_at));
-            reserved.extend((full_at > self.now).then(|| (limit.clone(), full_at)));
+            let full_at = self.reserved.remove(limit).map_or(*full_at, |known| known.max(*full_at));
+            self.reserved.extend((full_at > self.now).then(|| (limit.clone(), full_at)));
         }
         self.coordinator.end_reserving(wanted);
     }
@@ -191,7 +191,7 @@ fn a_slow_rate_keeps_its_tokens_across_elections() {
     assert_eq!(world.ask(&["hourly"], 9), 1, "time counts, whoever leads");
     world.pass(2 * HOUR);
     world.reserve();
-    assert_eq!(world.reserved, Some(Reservations::new()), "a full bucket is not stored");
+    assert_eq!(world.reserved, Reservations::new(), "a full bucket is not stored");
 }
 
 #[test]
@@ -219,13 +219,11 @@ fn no_tokens_are_reserved_for_tasks_that_another_limit_stops() {
 #[test]
 fn a_rate_whose_use_is_unknown_begins_empty() {
     let emptied = [(LimitRef::all_keys_of("hourly"), Millis(HOUR))].into();
-    for reserved in [None, Some(emptied)] {
-        let mut world = World { reserved, ..World::begin(Millis(0)) };
-        world.elect();
-        assert_eq!(world.ask(&["hourly"], 9), 0);
-        world.pass(HOUR / 3);
-        assert_eq!(world.ask(&["hourly"], 9), 1);
-    }
+    let mut world = World { reserved: emptied, ..World::begin(Millis(0)) };
+    world.elect();
+    assert_eq!(world.ask(&["hourly"], 9), 0);
+    world.pass(HOUR / 3);
+    assert_eq!(world.ask(&["hourly"], 9), 1);
 }
 
 #[test]

@@ -17,7 +17,6 @@ use super::{
 };
 use crate::{
     codec::{HeadNotes, encode_event_of},
-    formats::Format,
     query::RunFilter,
     replica::{BatchAnswer, RecordAnswer},
     store::{
@@ -141,9 +140,9 @@ fn damaged(folder: &tempfile::TempDir, families: &[Family], make: fn(RunUid) -> 
     shard
 }
 
-fn removal(leader: &Shard, runs: &[u32], format: Format) -> log::Record {
+fn removal(leader: &Shard, runs: &[u32]) -> log::Record {
     let runs = leader.store.without_deliveries(runs.iter().copied().map(uid).collect()).unwrap();
-    let purges = runs.iter().filter_map(|run| run.removal(format)).collect();
+    let purges = runs.iter().map(crate::store::RemovableRun::removal).collect();
     log::Record { term: 1, purges, remembers_purges: true, ..log::Record::default() }
 }
 
@@ -155,8 +154,8 @@ fn a_damaged_run_and_its_neighbours_are_removed_with_the_same_result_as_on_a_goo
             let folder = tempfile::tempdir().unwrap();
             let (mut bad, mut good) = (damaged(&folder, &[family], large_run), with_runs(Shard::new(), large_run));
             for runs in rounds {
-                let record = removal(&bad, &runs, Format::V6);
-                assert_eq!(record, removal(&good, &runs, Format::V6), "{family:?}");
+                let record = removal(&bad, &runs);
+                assert_eq!(record, removal(&good, &runs), "{family:?}");
                 let stale = record.purges.iter().map(|purge| log::PurgeRun { expected_seq: 1, ..purge.clone() }).collect();
                 let entries = [entry(8, &log::Record { purges: stale, ..record.clone() }), entry(9, &record)];
                 assert_eq!(bad.apply(&entries), good.apply(&entries), "{family:?}");
@@ -169,15 +168,10 @@ fn a_damaged_run_and_its_neighbours_are_removed_with_the_same_result_as_on_a_goo
 
 #[test]
 fn a_leader_leaves_out_only_the_run_whose_removal_it_could_not_apply() {
-    let cases = [
-        (vec![Family::Head], Format::V5),
-        (vec![Family::Head, Family::History], Format::V6),
-        (vec![Family::Info, Family::History], Format::V6),
-    ];
-    for (families, format) in cases {
+    for families in [[Family::Head, Family::History], [Family::Info, Family::History]] {
         let folder = tempfile::tempdir().unwrap();
         let mut shard = damaged(&folder, &families, large_run);
-        let record = removal(&shard, &Vec::from_iter(1..=20), format);
+        let record = removal(&shard, &Vec::from_iter(1..=20));
         shard.apply(&[entry(9, &record)]);
         let left = (1..=20).filter(|run| shard.store.current_uid("ns", &uid(*run).to_string()).unwrap().is_some());
         assert_eq!(left.collect::<Vec<_>>(), [5], "{families:?}");

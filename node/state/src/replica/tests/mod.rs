@@ -12,7 +12,6 @@ mod marks;
 mod meters;
 mod notices;
 mod purge;
-mod released;
 mod requests;
 mod shard;
 mod values;

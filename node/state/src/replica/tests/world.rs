@@ -19,7 +19,6 @@ use serde_json::json;
 use super::shard::entry;
 use crate::{
     codec::{encode_event, encode_event_of},
-    formats::Format,
     limits::{LimitRef, Meter, MeterOwner},
     replica::{BatchAnswer, RecordAnswer},
 };
@@ -41,8 +40,6 @@ pub(super) fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
 }
 
 pub(super) struct World {
-    /// The storage format that the cluster uses.
-    format: Format,
     now: Timestamp,
     term: u64,
     plans: Vec<Arc<Plan>>,
@@ -87,18 +84,12 @@ impl quorus_engine::Judge for SomeViolations {
 impl World {
     /// Builds the world that a sequence of choices leads to.
     pub(super) fn of(ops: &[Op]) -> Self {
-        Self::of_format(ops, Format::NEWEST)
-    }
-
-    /// Builds the same state with another active format.
-    pub(super) fn of_format(ops: &[Op], format: Format) -> Self {
         let mut world = Self {
-            format,
             now: Timestamp(1_700_000_000_000),
             term: 0,
             plans: definitions()
                 .into_iter()
-                .map(|definition| Arc::new(plan(&searched(definition, format)).unwrap()))
+                .map(|definition| Arc::new(plan(&searched(definition)).unwrap()))
                 .chain(language::plans())
                 .collect(),
             runs: BTreeMap::new(),
@@ -144,7 +135,7 @@ impl World {
                 self.open_epoch();
             }
             23 if op.variant.is_multiple_of(4) => self.now = Timestamp(self.now.0 + 8 * 24 * 3600 * 1000),
-            23 if self.format >= Format::V5 => self.index(op),
+            23 => self.index(op),
             64.. => self.purge(op),
             _ => self.live(op),
         }
@@ -174,8 +165,8 @@ impl World {
             request_id: if op.pick.is_multiple_of(3) { String::new() } else { format!("req-{}", op.pick % 5) },
             steps_total: plan.steps.len() as u32,
             deadline: Some(self.now.plus(Millis(60_000))),
-            expected_by: (self.format >= Format::V3 && op.pick.is_multiple_of(3)).then(|| self.now.plus(Millis(3_000))),
-            timers_have_namespace: self.format >= Format::V6 && self.entries.len().is_multiple_of(2),
+            expected_by: op.pick.is_multiple_of(3).then(|| self.now.plus(Millis(3_000))),
+            timers_have_namespace: self.entries.len().is_multiple_of(2),
             ..RunInfo::default()
         };
         let info = language::with_language(info, op);
@@ -244,11 +235,10 @@ impl World {
             behind: &ApprovalsBehind::new(),
             era: 0,
             restores: 0,
-            format: self.format.number(),
             last_lines: &|_, _| None,
             refuses_child: &|_, _| None,
             is_cost: &|_| false,
-            policies: &SomeViolations(op.variant.is_multiple_of(5) && self.format >= Format::V4),
+            policies: &SomeViolations(op.variant.is_multiple_of(5)),
             credits: &mut SomeCredits(op.variant),
         };
         let Ok(decision) = decide(run, &command, &mut context) else { return };
@@ -257,11 +247,11 @@ impl World {
         }
         quorus_engine::apply(run, &decision.events);
         let request_ids = if op.kind >= 24 && op.pick.is_multiple_of(2) { vec![format!("change-{}", op.pick % 7)] } else { Vec::new() };
-        // As leaders do: in format 3, a decision contains the name of the run only if replicas need it.
+        // As leaders do: a decision contains the name of the run only if replicas need it.
         let names_run = expected_seq == 0 || !request_ids.is_empty() || op.pick.is_multiple_of(3);
         let RunInfo { namespace, run_id, .. } = if names_run { run.info().clone() } else { RunInfo::default() };
         // A run that is older than format 5 has events of both kinds.
-        let (mut values, has_values) = (Vec::new(), self.format >= Format::V5 && !op.pick.is_multiple_of(5));
+        let (mut values, has_values) = (Vec::new(), !op.pick.is_multiple_of(5));
         let encode = |event| if has_values { encode_event_of(event, &mut values) } else { encode_event(event) };
         let batch = log::RunBatch {
             namespace,
@@ -341,7 +331,7 @@ impl World {
     }
 
     fn flush(&mut self) {
-        let record = log::Record { term: self.term, counts_bytes: self.format >= Format::V5, ..std::mem::take(&mut self.pending) };
+        let record = log::Record { term: self.term, counts_bytes: true, ..std::mem::take(&mut self.pending) };
         let answers = std::mem::take(&mut self.pending_answers);
         if !record.batches.is_empty() {
             self.push(&record, RecordAnswer::Batches(answers));
@@ -356,12 +346,10 @@ impl World {
     }
 }
 
-/// Gives a workflow search values, if the format has them.
-fn searched(mut definition: Definition, format: Format) -> Definition {
-    if format >= Format::V5 {
-        let first = format!("${{steps['{}'].status}}", definition.steps[0].id);
-        definition.search = [("run".into(), "${run.id}".into()), ("first".into(), first)].into();
-    }
+/// Gives a workflow search values.
+fn searched(mut definition: Definition) -> Definition {
+    let first = format!("${{steps['{}'].status}}", definition.steps[0].id);
+    definition.search = [("run".into(), "${run.id}".into()), ("first".into(), first)].into();
     definition
 }
 

@@ -17,7 +17,6 @@ use super::{
 };
 use crate::{
     codec::{self, HeadNotes},
-    formats::Format,
     store::{ShardStore, StoreError, head, id, info, key::Family, neighbours::first_rows, payload, reader::Reader, unless_damaged},
 };
 
@@ -39,11 +38,10 @@ pub struct RemovableRun {
 }
 
 impl RemovableRun {
-    /// The part of a record that removes the run. `None` if its head is damaged and the format is older than 6.
-    pub fn removal(&self, format: Format) -> Option<log::PurgeRun> {
-        let counted_bytes = (format >= Format::V6).then_some(self.counted_bytes);
-        let purge = log::PurgeRun { run_uid: Bytes::copy_from_slice(&self.uid.to_bytes()), expected_seq: self.seq, counted_bytes };
-        (counted_bytes.is_some() || !self.is_rebuilt).then_some(purge)
+    /// The part of a record that removes the run.
+    pub fn removal(&self) -> log::PurgeRun {
+        let run_uid = Bytes::copy_from_slice(&self.uid.to_bytes());
+        log::PurgeRun { run_uid, expected_seq: self.seq, counted_bytes: Some(self.counted_bytes) }
     }
 
     fn of(uid: RunUid, (head, notes): (RunHead, HeadNotes), is_rebuilt: bool) -> Self {

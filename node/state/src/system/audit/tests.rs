@@ -45,9 +45,7 @@ fn records_and_rows_keep_their_bytes() {
     let source = crate::system::Source { origin: Some(origin()), call_try: None };
     let bytes = delete("deploy").encode_from(source.clone(), TIME, Format::V3);
     golden::check("system_delete_workflow_v3", &bytes);
-    assert_eq!(SystemCommand::decode_with_source(bytes).unwrap(), (TIME, source.clone(), delete("deploy")));
-    let older = delete("deploy").encode_from(source, TIME, Format::V2);
-    assert_eq!(SystemCommand::decode_with_source(older).unwrap().1.origin, None, "format 2 has no origins");
+    assert_eq!(SystemCommand::decode_with_source(bytes).unwrap(), (TIME, source, delete("deploy")));
 
     let change = StoredChange {
         time_ms: TIME.0,

@@ -8,7 +8,6 @@ use quorus_raft::disk::{Batch, Table};
 
 use crate::{
     codec,
-    formats::Format,
     store::{
         StoreError,
         key::{Family, KeyWriter},
@@ -34,7 +33,6 @@ impl SystemStore {
 /// Adds to a batch what group 0 knows of a restored cluster, in place of what it knew of the old one.
 pub fn write_restored(cluster: &ClusterInfo, report: RestoreReport, withdrawals: &[Withdrawal], batch: &mut Batch) {
     batch.put(Table::State, cluster::key(), encoding::encode_cluster(cluster));
-    let report = if cluster.format >= Format::V4 { report } else { in_format_3(report) };
     batch.put(Table::State, key(), report.encode_to_vec());
     for Withdrawal { name, left, .. } in withdrawals {
         match left {
@@ -47,11 +45,6 @@ pub fn write_restored(cluster: &ClusterInfo, report: RestoreReport, withdrawals:
     // The hashes are those of the old cluster's audit logs. The nodes of the new cluster begin new logs.
     let (from, to) = audit::hashes();
     batch.delete_range(Table::State, from, to);
-}
-
-fn in_format_3(report: RestoreReport) -> RestoreReport {
-    let RestoreReport { source, mark, mark_time_ms, restored_at_ms, leased_count, leased, awaiting_count, awaiting, .. } = report;
-    RestoreReport { source, mark, mark_time_ms, restored_at_ms, leased_count, leased, awaiting_count, awaiting, ..RestoreReport::default() }
 }
 
 #[cfg(test)]
@@ -67,10 +60,9 @@ mod tests {
         let disk = std::sync::Arc::new(MemoryDisk::new());
         let held = Switch { since: Timestamp(7), ..Switch::default() };
         let cluster = ClusterInfo { era: 3, held: Some(held.clone()), ..ClusterInfo::default() };
-        let report = RestoreReport { mark: 7, mark_time_ms: 7, restored_at_ms: 9, ..RestoreReport::default() };
+        let report = RestoreReport { mark: 7, mark_time_ms: 7, restored_at_ms: 9, known_until_ms: 8, ..RestoreReport::default() };
         let mut batch = Batch::new();
-        // The cluster has an older format, which can't store this field.
-        write_restored(&cluster, RestoreReport { known_until_ms: 8, ..report.clone() }, &[], &mut batch);
+        write_restored(&cluster, report.clone(), &[], &mut batch);
         disk.write(batch, Durability::Synced).unwrap();
         let store = SystemStore::open(disk).unwrap();
         assert_eq!((store.era(), store.restore_report().unwrap()), (3, Some(report)));

@@ -208,9 +208,8 @@ impl SystemCommand {
     /// Encodes the command like [`Self::encode`], with its try, and with its origin if the change is kept for audits.
     pub fn encode_from(&self, source: Source, time: Timestamp, format: Format) -> Bytes {
         let format = format.max(self.since());
-        let origin = source.origin.filter(|_| format >= Format::V3 && (matches!(self, Self::Commit(_)) || Change::of(self).is_some()));
-        let call_try = source.call_try.filter(|_| format >= Format::V6);
-        encoding::encode_system_command(self, Source { origin, call_try }, time, format)
+        let origin = source.origin.filter(|_| matches!(self, Self::Commit(_)) || Change::of(self).is_some());
+        encoding::encode_system_command(self, Source { origin, ..source }, time, format)
     }
 
     /// The oldest format that has the command.

@@ -67,6 +67,5 @@ mod tests {
         let encoded = |format| SystemCommand::CommitMark(7).encode_from(source.clone(), quorus_engine::Timestamp(1), format);
         golden::check("system_record_with_try_v6", &encoded(Format::V6));
         golden::check("stored_tries_v6", &StoredTries { tries: vec![tried] }.encode_to_vec());
-        assert_eq!(SystemCommand::decode_with_source(encoded(Format::V5)).unwrap().1, Source::default());
     }
 }

@@ -35,7 +35,7 @@ impl<'d> Decider<'_, 'd, '_> {
             Outcome::Failed(failure) if REPAIRABLE.contains(&failure.kind.as_str()) && self.is_repairable(instance) => failure,
             outcome => return outcome,
         };
-        if !self.has_newer_functions() || self.is_dry_run() {
+        if self.is_dry_run() {
             return Outcome::Failed(Failure { non_retryable: true, ..failure });
         }
         let details = failure.details.filter(|_| !self.draft.current(instance).is_some_and(StepState::is_blocked));

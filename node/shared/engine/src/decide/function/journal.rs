@@ -1,6 +1,5 @@
 //! Journal: a worker appends what the calls of its function have returned.
 
-use super::FORMAT_OF_JOURNALS;
 use crate::{
     AttemptRef, EventKind, JOURNAL_BYTES_MAX, JOURNAL_ENTRIES_MAX, JournalEntry, JournalKind, JournalState, OPEN_WAITS_MAX,
     PUBLISHED_NAMES_MAX, Rejection,
@@ -19,9 +18,6 @@ pub(in crate::decide) fn append(
     let empty = JournalState::default();
     let journal = state.journal.as_deref().unwrap_or(&empty);
     let refused = |why: String| Err(Rejection::JournalRefused(why));
-    if decider.context.format < FORMAT_OF_JOURNALS {
-        return refused(format!("journals need format {FORMAT_OF_JOURNALS}; upgrade all nodes"));
-    }
     let Some(known) = journal.length.checked_sub(offset) else {
         return refused(format!("the append begins after {offset} entries, but the journal has only {}", journal.length));
     };
@@ -70,20 +66,8 @@ pub(super) fn lacks_room(journal: &JournalState, new: &[JournalEntry]) -> Option
 
 impl<'d> Decider<'_, 'd, '_> {
     fn objection_to_entry(&self, instance: &Instance<'d>, entry: &JournalEntry) -> Option<String> {
-        if !self.has_newer_functions() && !matches!(entry.kind, JournalKind::Step | JournalKind::Publish) {
-            return Some(format!("the entry `{}` needs format 6; upgrade all nodes", entry.name));
-        }
         // A refusal would lose the results of the steps that run meanwhile. So the child of a repairable function waits.
         self.objection_to_child(instance, &entry.child, None, false).filter(|_| !entry.repairable)
-    }
-
-    /// The entry without the fields that the format lacks.
-    pub(super) fn in_format(&self, entry: JournalEntry) -> JournalEntry {
-        if self.has_newer_functions() {
-            return entry;
-        }
-        let (child, signal_id, missed_signals) = Default::default();
-        JournalEntry { begin: 0, child, signal_id, repairable: false, tidies_up: false, missed_signals, ..entry }
     }
 
     /// Appends an entry that only nodes write.
@@ -93,7 +77,6 @@ impl<'d> Decider<'_, 'd, '_> {
     }
 
     pub(super) fn journal(&mut self, instance: &Instance<'d>, entry: JournalEntry) {
-        let entry = self.in_format(entry);
         let Some(state) = self.draft.current(instance) else { return };
         let (attempt, previous) = (state.attempt, state.journal.as_ref().map_or(0, |journal| journal.last));
         self.push(EventKind::StepJournaled { step: instance.id.clone(), attempt, previous, entry: Box::new(entry) });

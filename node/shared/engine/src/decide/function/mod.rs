@@ -17,15 +17,7 @@ use crate::{
     run::{Instance, States},
 };
 
-/// The format of stored data that brought journals.
-const FORMAT_OF_JOURNALS: u32 = 5;
-
 impl<'d> Decider<'_, 'd, '_> {
-    /// True if the format has blocked functions, several waits, rounds and the entries that end no call.
-    pub(super) fn has_newer_functions(&self) -> bool {
-        self.context.format >= 6
-    }
-
     pub(super) fn journal_of(&self, instance: &Instance<'d>) -> Option<&JournalState> {
         self.draft.current(instance)?.journal.as_deref()
     }

@@ -4,12 +4,7 @@
 
 use serde_json::json;
 
-use crate::{
-    Failure, FunctionChange, NextRound, Outcome,
-    decide::{Decider, reserved},
-    failure_type,
-    run::Instance,
-};
+use crate::{Failure, FunctionChange, NextRound, Outcome, decide::Decider, run::Instance};
 
 /// The least number of taken signals whose ids a run keeps, so that it ignores them if they are sent again.
 const SIGNALS_REMEMBERED: usize = 1_000;
@@ -19,14 +14,10 @@ const FORGOTTEN_MAX: usize = 25_000;
 impl<'d> Decider<'_, 'd, '_> {
     /// The outcome to record for a function that wants to begin again.
     pub(in crate::decide) fn continuation_of_function(&self, next: NextRound) -> Outcome {
-        let failure = if !self.has_newer_functions() {
-            reserved(failure_type::INVALID_WAIT, "a function needs format 6 to continue with a new input; upgrade all nodes")
-        } else if !self.can_keep(next.input.as_ref()) {
-            self.run_too_large("input of the next round")
-        } else {
+        if self.can_keep(next.input.as_ref()) {
             return Outcome::Continued(next);
-        };
-        let failure = Failure { non_retryable: true, ..failure };
+        }
+        let failure = Failure { non_retryable: true, ..self.run_too_large("input of the next round") };
         if next.repairable { Outcome::Blocked(failure) } else { Outcome::Failed(failure) }
     }
 

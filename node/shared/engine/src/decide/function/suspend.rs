@@ -5,7 +5,7 @@
 
 use serde_json::json;
 
-use super::{FORMAT_OF_JOURNALS, journal};
+use super::journal;
 use crate::{
     DEPTH_MAX_DEFAULT, EventKind, Failure, JournalEntry, JournalKind, JournalState, Outcome, Payload, SignalKey, StepStatus, Suspension,
     decide::{Decider, child::Ended, end::End, permanent, reserved, task::schedule::GenerationStart},
@@ -23,7 +23,6 @@ impl<'d> Decider<'_, 'd, '_> {
     pub(in crate::decide) fn suspension(&self, instance: &Instance<'d>, mut wait: Box<Suspension>) -> Outcome {
         let empty = JournalState::default();
         let journal = self.journal_of(instance).unwrap_or(&empty);
-        wait.entry = self.in_format(wait.entry);
         if let Some(several) = wait.several.take() {
             *wait = self.summed_up(journal, wait.journal_length, several);
         }
@@ -44,9 +43,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     fn objection(&self, instance: &Instance<'d>, journal: &JournalState, wait: &Suspension) -> Option<String> {
         let has_child = !wait.child.is_empty();
-        let of_waits = if self.context.format < FORMAT_OF_JOURNALS {
-            Some(format!("waits need format {FORMAT_OF_JOURNALS}; upgrade all nodes"))
-        } else if wait.journal_length != journal.length {
+        let of_waits = if wait.journal_length != journal.length {
             Some(format!("the worker knows {} entries of the journal, which has {}", wait.journal_length, journal.length))
         } else if let Some(several) = &wait.several {
             self.objection_to_waits(journal, several)

@@ -58,17 +58,14 @@ impl<'d> Decider<'_, 'd, '_> {
         let signals = BTreeSet::from_iter(several.waits.iter().flat_map(|wait| wait.signals.clone())).into_iter().collect();
         let child = || journal.children.iter().map(|child| &child.entry).find(|entry| several.children.contains(&entry.begin));
         let first = several.waits.first().map(|wait| &wait.entry).or_else(child);
-        let entry = first.map(|first| JournalEntry { value: None, failure: None, ..first.clone() });
-        let entry = self.in_format(entry.unwrap_or_default());
+        let entry = first.map(|first| JournalEntry { value: None, failure: None, ..first.clone() }).unwrap_or_default();
         Suspension { journal_length, entry, time, signals, several: Some(several), ..Suspension::default() }
     }
 
     pub(super) fn objection_to_waits(&self, journal: &JournalState, several: &OpenWaits) -> Option<String> {
         let known: BTreeSet<u32> = journal.children.iter().map(|child| child.entry.begin).filter(|begin| *begin > 0).collect();
         let is_empty = several.waits.is_empty() && several.children.is_empty();
-        if !self.has_newer_functions() {
-            Some("several waits need format 6; upgrade all nodes".to_owned())
-        } else if is_empty || several.waits.iter().any(|wait| wait.time.is_none() && wait.signals.is_empty()) {
+        if is_empty || several.waits.iter().any(|wait| wait.time.is_none() && wait.signals.is_empty()) {
             Some("it names no time, signal or child run".to_owned())
         } else if several.waits.len().max(several.children.len()) > OPEN_WAITS_MAX {
             Some(format!("a function has at most {OPEN_WAITS_MAX} open waits"))

@@ -32,7 +32,7 @@ pub(super) fn annotate(
     incident: bool,
     kind: &NoteKind,
 ) -> Result<(), Rejection> {
-    let kind = (decider.context.format >= 6).then(|| kind.clone());
+    let kind = Some(kind.clone());
     decider.push(EventKind::RunAnnotated { principal: principal.clone(), text: text.to_owned(), incident, kind });
     Ok(())
 }
@@ -51,7 +51,7 @@ impl Decider<'_, '_, '_> {
 
     fn record_repair(&mut self, repair: Repair, step: Option<StepId>, why: Justification<'_>, overrides: bool, keeps_journals: bool) {
         let (principal, reason) = (why.principal.clone(), why.reason.to_owned());
-        let addresses = (self.context.format >= 4).then(|| Box::new(FailureKey::of_run(self.draft.head()).unwrap_or_default()));
+        let addresses = Some(Box::new(FailureKey::of_run(self.draft.head()).unwrap_or_default()));
         self.push(EventKind::Repaired { repair, step, principal, reason, overrides, addresses, keeps_journals });
     }
 

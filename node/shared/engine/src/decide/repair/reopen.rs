@@ -276,7 +276,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// True if the child run of a step has ended without success. Somebody may have repaired it since.
     fn may_have_repaired_child(&self, instance: &Instance<'d>) -> bool {
         let ended = self.draft.current(instance).and_then(|state| state.child.as_ref()?.ended);
-        self.context.format >= 4 && ended.is_some_and(|status| status != RunStatus::Succeeded)
+        ended.is_some_and(|status| status != RunStatus::Succeeded)
     }
 
     fn reset(&mut self, instance: &Instance<'d>, child: bool, journal: bool) {

@@ -21,9 +21,6 @@ pub(in super::super) fn retry(
     if goes_forward || raise_budget > 0.0 {
         decider.may_raise_budget(raise_budget)?;
     }
-    if keep_journal && !decider.has_newer_functions() {
-        return Err(Rejection::JournalNotKept("that needs format 6; upgrade all nodes".to_owned()));
-    }
     if let Some(why) = (keep_journal && goes_forward).then(|| decider.objection_to_journals(&None, false)).flatten() {
         return Err(Rejection::JournalNotKept(format!("{why}. A plain retry calls all its steps again")));
     }

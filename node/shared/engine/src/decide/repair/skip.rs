@@ -87,9 +87,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let plan = self.draft.run.plan();
         let is_open = |step: &crate::PlannedStep| self.draft.entry(&step.id).is_some_and(|state| state.status.is_open());
         let amends = plan.on_attention.iter().map(|&index| &plan.steps[index]).any(is_open);
-        if !amends || self.context.format >= 6 {
-            self.push(EventKind::AttentionRequested { cause: attention.cause, step: attention.step, failure, amends });
-        }
+        self.push(EventKind::AttentionRequested { cause: attention.cause, step: attention.step, failure, amends });
         true
     }
 

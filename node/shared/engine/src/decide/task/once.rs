@@ -101,7 +101,7 @@ impl<'d> Decider<'_, 'd, '_> {
     pub(in crate::decide) fn reports_unknown_result(&self) -> bool {
         let plan = self.draft.run.plan();
         let mut steps = plan.body.iter().chain(plan.finally.iter()).filter_map(|&index| Instance::of(plan, &plan.steps[index].id));
-        self.context.format >= 6 && self.draft.head().parent.is_some() && steps.any(|step| self.has_unknown_result(&step))
+        self.draft.head().parent.is_some() && steps.any(|step| self.has_unknown_result(&step))
     }
 
     /// Adds to the failure of a container or child run why its `retry` does not apply, if the reason is an unknown result.

@@ -2,7 +2,6 @@
 
 use cel::common::ast::{CallExpr, Expr, IdedExpr};
 
-use super::newer_extension;
 use super::table::{self, Function, NAMESPACES};
 use super::values::{SORT, SORT_BY};
 use crate::expr::check::{Checker, Flaw};
@@ -52,8 +51,8 @@ impl Checker<'_> {
         if let Some(name) = self.qualified(&call) {
             (call.func_name, call.target) = (name, None);
         }
-        if let Some(&(_, written)) = WRITTEN.iter().find(|(compiled, _)| *compiled == call.func_name) {
-            self.extension = newer_extension(self.extension, Some(written));
+        if WRITTEN.iter().any(|(compiled, _)| *compiled == call.func_name) {
+            self.calls_extension = true;
         } else if call.func_name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             self.check_call(id, &call);
         }
@@ -83,7 +82,7 @@ impl Checker<'_> {
         if MACROS.contains(&name) || (function.is_extension && function.is_member() != call.target.is_some()) {
             self.flaws.push(unknown(format!("`{name}` is not called like this"), Some(usage(named(name)).into())));
         } else if function.is_extension {
-            self.extension = newer_extension(self.extension, Some(function.name()));
+            self.calls_extension = true;
             // As in CEL, wrong arguments fail only if the call is evaluated.
             if !named(name).any(|function| function.takes(call.args.len())) {
                 let message = format!("`{name}` will fail with this number of arguments");

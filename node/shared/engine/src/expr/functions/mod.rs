@@ -4,8 +4,8 @@
 //! has most of them, and `values`, `diff`, `hashes` and `dates` have the others. `extra_cost` has the cost of those that do more than read their
 //! arguments.
 //!
-//! CEL's standard functions are called *standard*, and all others *extensions*. Extensions came with format 4 of stored data, and an
-//! expression that calls one is metered (see [`super::meter`]).
+//! CEL's standard functions are called *standard*, and all others *extensions*. An expression that calls an
+//! extension is metered (see [`super::meter`]).
 
 mod calls;
 mod dates;
@@ -24,16 +24,6 @@ pub(super) use calls::with_written_names;
 
 /// The result of a function.
 pub(super) type Outcome<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
-
-/// The format of stored data that has brought an extension.
-pub fn format_of_extension(name: &str) -> u32 {
-    if name.starts_with("hash.") || ["merge", "mergeDeep", "text", "uuid"].contains(&name) { 5 } else { 4 }
-}
-
-/// The extension that needs the newer format. Of two that need the same, the first.
-pub fn newer_extension(first: Option<&'static str>, second: Option<&'static str>) -> Option<&'static str> {
-    if second.map(format_of_extension) > first.map(format_of_extension) { second } else { first }
-}
 
 /// Adds all extensions to an environment.
 pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {

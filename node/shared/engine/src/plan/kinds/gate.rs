@@ -75,7 +75,6 @@ impl Compiler<'_> {
             members.push(literal("constants", json!(constants)));
         }
         if !of_run.is_null() {
-            self.needs_format_4("a value of the run in the condition of a gate");
             members.push(("of_run".to_owned(), self.checked_template(at, &of_run)));
         }
         Template::object(members)
@@ -150,8 +149,8 @@ impl Compiler<'_> {
                     let hint =
                         "in `http`, write for example `value: response.body.error_rate`; to wait for a text, use `repeat` with `until`";
                     self.error(path, "missing-value", message, hint);
-                } else {
-                    self.placed(&path, ResponseValue::compile(value).map(|value| value.extension()));
+                } else if let Err(problems) = ResponseValue::compile(value) {
+                    self.problems.extend(problems.into_iter().map(|problem| Problem { path: path.clone(), ..problem }));
                 }
                 let members = vec![
                     ("url".to_owned(), self.url(at, &format!("{below}.url"), url)),
@@ -177,14 +176,6 @@ impl Compiler<'_> {
         if let Err(root) = GateCondition::carry(&condition, of_run) {
             let hint = "compute the value in a `set` step before the gate, and read the output of that step";
             self.error(format!("{}{below}", at.path), "unknown-root", format!("the condition of a gate can't read `{root}`"), hint);
-        }
-    }
-
-    /// Notes the extension that the expression at `path` calls, or its problems.
-    fn placed(&mut self, path: &str, compiled: Result<Option<&'static str>, Vec<Problem>>) {
-        match compiled {
-            Ok(extension) => self.extension = crate::newer_extension(self.extension, extension),
-            Err(problems) => self.problems.extend(problems.into_iter().map(|problem| Problem { path: path.to_owned(), ..problem })),
         }
     }
 }

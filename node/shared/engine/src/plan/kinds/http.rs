@@ -48,7 +48,7 @@ impl Compiler<'_> {
             literal("on_crash", json!(if http.fail_on_crash { "fail" } else { "retry" })),
         ];
         if let Some(query) = &http.query {
-            let query = self.since_format_5(at, "a secret in `query`", |compiler, at| compiler.parameters(at, ".http.query", query));
+            let query = self.parameters(&at.with_secrets(), ".http.query", query);
             members.push(("query".to_owned(), query));
         }
         if let Some(auth) = &http.auth {
@@ -59,12 +59,7 @@ impl Compiler<'_> {
         }
         if let Some(body) = &http.body {
             self.check_body(&path, http);
-            let elsewhere = std::mem::take(&mut self.secrets);
             members.push(("body".to_owned(), self.template(&at.with_secrets(), ".http.body", body)));
-            if self.secrets.computed || !self.secrets.names.is_empty() {
-                self.needs_format_4("a secret in `body`");
-            }
-            self.secrets.extend(elsewhere);
         }
         if http.answer_encoding.contains("${") {
             self.problems.push(no_expression(&format!("{path}.answer_encoding"), "the encoding of the answer"));
@@ -80,23 +75,7 @@ impl Compiler<'_> {
 
     /// Compiles a URL that may have secrets.
     pub(super) fn secret_url(&mut self, at: &ExpressionPosition, below: &str, url: &str) -> Template {
-        self.since_format_5(at, "a secret in an address", |compiler, at| compiler.url(at, below, url))
-    }
-
-    /// Compiles a part that may have secrets since format 5.
-    fn since_format_5(
-        &mut self,
-        at: &ExpressionPosition,
-        what: &str,
-        compile: impl FnOnce(&mut Self, &ExpressionPosition) -> Template,
-    ) -> Template {
-        let elsewhere = std::mem::take(&mut self.secrets);
-        let template = compile(self, &at.with_secrets());
-        if self.secrets.computed || !self.secrets.names.is_empty() {
-            self.since_format_5.get_or_insert_with(|| what.to_owned());
-        }
-        self.secrets.extend(elsewhere);
-        template
+        self.url(&at.with_secrets(), below, url)
     }
 
     /// Compiles the mapping of a query or a form. The executor checks what expressions return.

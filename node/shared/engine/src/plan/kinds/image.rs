@@ -219,8 +219,8 @@ mod tests {
             let kind = Some(crate::Kind::Task(crate::TaskDefinition { task_type: task_type.into(), ..Default::default() }));
             let steps = vec![crate::StepDefinition { id: "s".into(), kind, ..Default::default() }];
             let plan = crate::plan(&crate::Definition { name: "w".into(), steps, ..Default::default() }).unwrap();
-            (plan.steps[0].kind.is_command(), plan.since_format_4.is_some())
+            plan.steps[0].kind.is_command()
         };
-        assert_eq!([planned("container"), planned("quorus.container")], [(false, false), (true, true)]);
+        assert_eq!([planned("container"), planned("quorus.container")], [false, true]);
     }
 }

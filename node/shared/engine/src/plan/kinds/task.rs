@@ -73,9 +73,7 @@ impl Compiler<'_> {
         }
         if task.task_type.is_empty() {
             self.error(format!("{path}.type"), "missing-task-type", "a task needs the type of function that executes it", "");
-        } else if task.task_type == CONTAINER_TASK {
-            self.needs_format_4("the task type `quorus.container`");
-        } else if task.task_type.starts_with("quorus.") {
+        } else if task.task_type != CONTAINER_TASK && task.task_type.starts_with("quorus.") {
             let message = format!("`{}` is reserved: types that start with `quorus.` are those of Quorus", task.task_type);
             self.error(
                 format!("{path}.type"),
