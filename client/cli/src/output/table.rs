@@ -29,7 +29,7 @@ pub(crate) fn table_with<const N: usize>(header: [&str; N], optional: &[&str], r
 }
 
 /// Puts one more column in front of a table.
-pub(crate) fn with_first_column<'a>(table: &str, header: &str, cells: impl IntoIterator<Item = &'a String>) -> String {
+pub(crate) fn with_first_column<'a>(table: &str, header: &'a str, cells: impl IntoIterator<Item = &'a String>) -> String {
     let cells = std::iter::once(header).chain(cells.into_iter().map(String::as_str));
     aligned(cells.zip(table.lines()).map(|(cell, line)| [first_line(cell), line.to_owned()]))
 }
