@@ -1,6 +1,6 @@
 //! `quorus runs compare`: shows how a run differs from another one.
 
-use quorus_sdk::{Client, exit_code, v1};
+use quorus_sdk::{exit_code, v1};
 use quorus_views::{
     comparison::{Comparison, Difference, LastGood, Side, Step, Values, last_good},
     states,
