@@ -12,10 +12,9 @@ use tonic::transport::Endpoint;
 /// Timeout for asking a node, so that a paused node does not block the others.
 const PATIENCE: Duration = Duration::from_millis(1500);
 
-/// One shard of each Raft group, without group 0. It is the first one, whose number the group has. Older nodes name no
-/// groups, because each of their shards is one.
+/// One shard of each Raft group, without group 0. It is the first one, whose number the group has.
 pub fn groups_in(status: &GetClusterStatusResponse) -> impl Iterator<Item = &ShardStatus> {
-    status.shards.iter().filter(|shard| shard.shard > 0 && shard.group.is_none_or(|group| group == shard.shard))
+    status.shards.iter().filter(|shard| shard.shard > 0 && shard.group() == shard.shard)
 }
 
 /// The answers of all nodes.
@@ -122,6 +121,7 @@ mod tests {
     fn answer(node: u64, shards: &[(u32, u64, u64)]) -> (u64, Option<GetClusterStatusResponse>) {
         let shard = |(shard, leader_node, term): &(u32, u64, u64)| ShardStatus {
             shard: *shard,
+            group: Some(*shard),
             leader_node: *leader_node,
             term: *term,
             ..Default::default()

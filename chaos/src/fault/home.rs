@@ -46,7 +46,13 @@ mod tests {
             labels: [("region".to_owned(), if node_id < 3 { "eu" } else { "us" }.to_owned())].into(),
             ..NodeStatus::default()
         };
-        let shard = |(shard, leader): (u32, &u64)| ShardStatus { shard, leader_node: *leader, term: 1, ..ShardStatus::default() };
+        let shard = |(shard, leader): (u32, &u64)| ShardStatus {
+            shard,
+            group: Some(shard),
+            leader_node: *leader,
+            term: 1,
+            ..ShardStatus::default()
+        };
         let status = GetClusterStatusResponse {
             nodes: (1..=3).map(node).collect(),
             shards: (0..).zip(leaders).map(shard).collect(),

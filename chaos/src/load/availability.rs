@@ -39,11 +39,11 @@ pub(super) async fn measure(endpoints: &[String], lease_ms: u64, probes: &mut Ve
     }
 }
 
-/// The shards of each group. Older nodes name no groups, because each of their shards is one.
+/// The shards of each group.
 fn groups(status: &GetClusterStatusResponse) -> Vec<Vec<u32>> {
     let mut groups: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for shard in status.shards.iter().filter(|shard| shard.shard > 0) {
-        groups.entry(shard.group.unwrap_or(shard.shard)).or_default().push(shard.shard);
+        groups.entry(shard.group()).or_default().push(shard.shard);
     }
     groups.into_values().collect()
 }

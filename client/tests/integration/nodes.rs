@@ -134,8 +134,14 @@ fn a_refusal_says_what_to_do() {
 
 #[test]
 fn replicas_are_followed_until_none_moves() {
-    let moved =
-        |shard, reason: MoveReason| ReplicaMove { shard, from_node: 1, to_node: 2, reason: reason.into(), ..ReplicaMove::default() };
+    let moved = |shard, reason: MoveReason| ReplicaMove {
+        shard,
+        shard_count: 1,
+        from_node: 1,
+        to_node: 2,
+        reason: reason.into(),
+        ..ReplicaMove::default()
+    };
     let moving = |shards: &[u32]| GetClusterStatusResponse {
         moves: shards.iter().map(|shard| moved(*shard, MoveReason::Balance)).chain([moved(9, MoveReason::Silent)]).collect(),
         ..status(vec![node(1, NodeState::Active, 6)])

@@ -327,7 +327,8 @@ mod tests {
     #[test]
     fn an_election_in_group_0_counts_too() {
         let answer = |terms: [u64; 2]| {
-            let shards = (0..).zip(terms).map(|(shard, term)| ShardStatus { shard, term, ..ShardStatus::default() }).collect();
+            let shards =
+                (0..).zip(terms).map(|(shard, term)| ShardStatus { shard, group: Some(shard), term, ..ShardStatus::default() }).collect();
             Some(GetClusterStatusResponse { shards, ..GetClusterStatusResponse::default() })
         };
         let view = View { answers: [(1, answer([3, 1])), (2, answer([2, 5])), (3, None)].into() };

@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_new_cluster_says_that_it_waits_for_nodes() {
-        let shard = |shard| ShardStatus { shard, state: ShardState::NoLeader.into(), ..ShardStatus::default() };
+        let shard = |shard| ShardStatus { shard, group: Some(shard), state: ShardState::NoLeader.into(), ..ShardStatus::default() };
         let status = GetClusterStatusResponse {
             nodes: vec![NodeStatus { node_id: 1, reachable: true, ..NodeStatus::default() }],
             shards: vec![shard(0), shard(1), shard(2)],
@@ -403,6 +403,7 @@ mod tests {
     fn what_is_wrong_is_said_of_shards_and_nodes() {
         let shard = |number: u32, state: ShardState| ShardStatus {
             shard: number,
+            group: Some(number),
             leader_node: u64::from(state == ShardState::Led),
             healthy: state == ShardState::Led,
             state: state.into(),
@@ -436,12 +437,11 @@ mod tests {
         let text = tables(&status);
         assert!(text.contains("1, all working; 1 degraded: a single replica, until") && text.contains("no, a single replica"), "{text}");
         status.shards[0].shard = 0;
-        let missing = v1::ReplicaMove { to_node: 2, reason: MoveReason::Missing.into(), ..v1::ReplicaMove::default() };
+        let missing = v1::ReplicaMove { shard_count: 1, to_node: 2, reason: MoveReason::Missing.into(), ..v1::ReplicaMove::default() };
         status.moves.push(missing);
         let text = tables(&status);
         assert!(text.contains("; 1 lacks a replica\n") && text.contains("replica is missing"), "{text}");
-        // A node of an older version reports no state.
-        status.shards.push(ShardStatus { shard: 1, ..ShardStatus::default() });
+        status.shards.push(ShardStatus { shard: 1, group: Some(1), ..ShardStatus::default() });
         assert!(tables(&status).contains("1 of 2 working, 1 not healthy"));
     }
 }

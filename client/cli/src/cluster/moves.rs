@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     fn moved(shard: u32, reason: MoveReason) -> ReplicaMove {
-        ReplicaMove { shard, from_node: 2, to_node: 4, reason: reason.into(), ..ReplicaMove::default() }
+        ReplicaMove { shard, shard_count: 1, from_node: 2, to_node: 4, reason: reason.into(), ..ReplicaMove::default() }
     }
 
     #[test]

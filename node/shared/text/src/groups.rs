@@ -22,9 +22,9 @@ impl ShardGroup<'_> {
     }
 }
 
-/// The groups of a cluster, beginning with group 0. Older nodes name no groups: there each shard is one.
+/// The groups of a cluster, beginning with group 0.
 pub fn shard_groups(status: &GetClusterStatusResponse) -> Vec<ShardGroup<'_>> {
-    let groups = status.shards.chunk_by(|one, next| one.group.is_some() && one.group == next.group);
+    let groups = status.shards.chunk_by(|one, next| one.group == next.group);
     groups.map(|shards| ShardGroup { shards: shards[0].shard..shards[shards.len() - 1].shard + 1, status: &shards[0] }).collect()
 }
 
@@ -61,25 +61,25 @@ mod tests {
 
     use super::*;
 
-    fn cluster(groups: &[Option<u32>]) -> GetClusterStatusResponse {
-        let shards = (0..).zip(groups).map(|(shard, group)| ShardStatus { shard, group: *group, ..ShardStatus::default() }).collect();
+    fn cluster(groups: &[u32]) -> GetClusterStatusResponse {
+        let shards = (0..).zip(groups).map(|(shard, group)| ShardStatus { shard, group: Some(*group), ..ShardStatus::default() }).collect();
         GetClusterStatusResponse { shards, nodes: vec![NodeStatus::default(); 3], ..GetClusterStatusResponse::default() }
     }
 
     #[test]
-    fn shards_are_shown_by_group_also_if_an_older_node_names_none() {
+    fn shards_are_shown_by_group() {
         let numbers = |status| shard_groups(&status).iter().map(ShardGroup::numbers).collect::<Vec<_>>();
-        assert_eq!(numbers(cluster(&[0, 1, 1, 1, 4].map(Some))), ["0", "1-3", "4"]);
-        assert_eq!(numbers(cluster(&[None; 3])), ["0", "1", "2"]);
+        assert_eq!(numbers(cluster(&[0, 1, 1, 1, 4])), ["0", "1-3", "4"]);
+        assert_eq!(numbers(cluster(&[0, 1, 2])), ["0", "1", "2"]);
         assert_eq!([shard_names([3, 3]), shard_names([7, 2, 1, 3])], ["shard 3", "shards 1-3, 7"]);
     }
 
     #[test]
     fn a_single_leader_and_splits_are_explained() {
-        let one = cluster(&[0, 1, 1, 1].map(Some));
+        let one = cluster(&[0, 1, 1, 1]);
         assert!(groups_summary(&one).starts_with("1 besides group 0, so one node leads all shards"));
         assert!(groups_summary(&GetClusterStatusResponse { splits_pending: 2, ..one }).starts_with("1 besides group 0; 2 splits to go"));
-        assert_eq!(groups_summary(&cluster(&[0, 1, 1, 3].map(Some))), "2 besides group 0");
-        assert_eq!(groups_summary(&cluster(&[None; 3])), "");
+        assert_eq!(groups_summary(&cluster(&[0, 1, 1, 3])), "2 besides group 0");
+        assert_eq!(groups_summary(&cluster(&[0, 1, 2])), "");
     }
 }

@@ -93,6 +93,7 @@ mod tests {
     fn cluster(states: [ShardState; 3]) -> GetClusterStatusResponse {
         let shard = |(shard, state): (u32, ShardState)| ShardStatus {
             shard,
+            group: Some(shard),
             healthy: state == ShardState::Led,
             state: state.into(),
             replica_nodes: vec![1, 2],

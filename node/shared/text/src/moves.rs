@@ -8,7 +8,7 @@ use super::span;
 
 /// The shards of a replica that moves.
 pub fn moved_shards(moved: &ReplicaMove) -> Range<u32> {
-    moved.shard..moved.shard.saturating_add(moved.shard_count.max(1))
+    moved.shard..moved.shard.saturating_add(moved.shard_count)
 }
 
 /// Why a replica moves.

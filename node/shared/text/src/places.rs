@@ -118,7 +118,8 @@ mod tests {
             labels: [("region".to_owned(), (*region).to_owned())].into(),
             ..NodeStatus::default()
         };
-        let shard = |shard| ShardStatus { shard, leader_node: 1, replica_nodes: vec![1, 2, 3], ..ShardStatus::default() };
+        let shard =
+            |shard| ShardStatus { shard, group: Some(shard), leader_node: 1, replica_nodes: vec![1, 2, 3], ..ShardStatus::default() };
         GetClusterStatusResponse {
             nodes: (1..).zip(regions).map(node).collect(),
             shards: (0..3).map(shard).collect(),

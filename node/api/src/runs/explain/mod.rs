@@ -325,7 +325,7 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     if fitting.is_empty() && !has_selectors && state.journal.is_some() {
         return format!(
             "a worker for queue {queue:?} that reads journals and has a key for the namespace {namespace:?}: \
-             none of the {of_type} that {fit} is one; libraries before 0.4.0 read no journals"
+             none of the {of_type} that {fit} is one"
         );
     }
     if fitting.is_empty() && !has_selectors {

@@ -169,6 +169,7 @@ mod tests {
         };
         let shard = |shard, leader_node, replica_nodes| ShardStatus {
             shard,
+            group: Some(shard),
             leader_node,
             replica_nodes,
             healthy: leader_node > 0,
@@ -177,7 +178,7 @@ mod tests {
         let status = GetClusterStatusResponse {
             nodes: vec![node(1, "", true), node(2, "west", true), node(3, "east", false)],
             shards: vec![shard(0, 1, vec![1, 2, 3]), shard(1, 0, vec![1, 3]), shard(2, 3, vec![1, 3])],
-            moves: vec![ReplicaMove { shard: 1, to_node: 2, begun: true, ..ReplicaMove::default() }],
+            moves: vec![ReplicaMove { shard: 1, shard_count: 1, to_node: 2, begun: true, ..ReplicaMove::default() }],
             ..GetClusterStatusResponse::default()
         };
         let roles = |node| status.shards.iter().map(|shard| Role::of(&status, node, shard).names().0).collect::<Vec<_>>().join(" ");

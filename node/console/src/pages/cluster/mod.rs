@@ -184,6 +184,7 @@ mod tests {
     fn problems_and_moves_are_listed() {
         let shard = |shard, state: ShardState| ShardStatus {
             shard,
+            group: Some(shard),
             healthy: state == ShardState::Led,
             state: state.into(),
             ..ShardStatus::default()
@@ -202,7 +203,8 @@ mod tests {
         status.shards.extend([shard(1, ShardState::NoMajority), shard(2, ShardState::NoMajority)]);
         let text = body(&status).into_string();
         assert!(!text.contains("<h2>Replicas to move"), "{text}");
-        status.moves = vec![ReplicaMove { shard: 1, from_node: 2, waits_for: "another node".into(), ..ReplicaMove::default() }; 21];
+        status.moves =
+            vec![ReplicaMove { shard: 1, shard_count: 1, from_node: 2, waits_for: "another node".into(), ..ReplicaMove::default() }; 21];
         let text = body(&status).into_string();
         assert!(text.contains("waits for another node") && text.contains("1 more replica."), "{text}");
         assert!(text.contains("Node 2 has not answered since") && text.contains("2 shards without a majority: 1-2"), "{text}");

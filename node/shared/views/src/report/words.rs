@@ -4,7 +4,7 @@ use quorus_proto::{
     time::{millis, timestamp},
     v1,
 };
-use quorus_text::{plural, time};
+use quorus_text::time;
 
 use super::{Figures, MANUAL_MINUTES, Period, Report};
 
