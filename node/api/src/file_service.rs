@@ -1,6 +1,9 @@
 //! The service for the files of steps. A node that has the run checks the URL against it, and reads the storage.
 
-use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, limits};
+use quorus_node_request::{
+    admission::Admission,
+    wire::{MESSAGE_BYTES_MAX, errors, errors::reason},
+};
 use quorus_node_service::{
     read_barrier,
     run_files::{Error, Part, RunFile},
@@ -21,11 +24,8 @@ fn client(channel: Channel) -> FileServiceClient<Channel> {
 #[quorus_macros::service]
 impl FileService for Api {
     async fn get_file(&self, request: Request<v1::GetFileRequest>) -> Reply<v1::GetFileResponse> {
-        let request_context = RequestContext::of(&request);
+        let (request_context, message, _permit) = self.admit(request, Admission::read)?;
         let room = request_context.size_limit()?.half().bytes() as u64;
-        let mut message = request.into_inner();
-        limits::check_run_key(&mut message.namespace, &message.run_id)?;
-        let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
             let ask = |channel, request| async { client(channel).get_file(request).await };

@@ -11,6 +11,7 @@
 #![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
+mod admit;
 mod cluster;
 mod definitions;
 mod fan_out;

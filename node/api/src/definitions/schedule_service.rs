@@ -2,7 +2,7 @@
 //! to the leader of group 0, which also starts the runs when they are due.
 
 use futures::FutureExt;
-use quorus_engine::{FormulaTemplate, Timestamp};
+use quorus_engine::Timestamp;
 use quorus_node_automation::schedules::{
     backfill, decide,
     firing::{self, owned},
@@ -10,6 +10,7 @@ use quorus_node_automation::schedules::{
     view::{NEXT_DEFAULT, NEXT_MAX, local_times, view, view_of_firing, without_ended_runs},
 };
 use quorus_node_request::{
+    admission::Admission,
     definitions::{resource, schedule, schedule::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
@@ -109,10 +110,7 @@ impl ScheduleService for Api {
     }
 
     async fn delete_schedule(&self, request: Request<v1::DeleteScheduleRequest>) -> Reply<v1::DeleteScheduleResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
         let command = change(&key, message.principal.clone(), Change::Delete(DeleteSchedule {}));
         let group = self.context.system_group()?;
@@ -130,10 +128,7 @@ impl ScheduleService for Api {
     }
 
     async fn pause_schedule(&self, request: Request<v1::PauseScheduleRequest>) -> Reply<v1::PauseScheduleResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
         limits::check_reason(&message.reason)?;
         let command = change(&key, message.principal.clone(), Change::Pause(PauseSchedule { reason: message.reason.clone() }));
@@ -149,10 +144,7 @@ impl ScheduleService for Api {
     }
 
     async fn resume_schedule(&self, request: Request<v1::ResumeScheduleRequest>) -> Reply<v1::ResumeScheduleResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
         let command = change(&key, message.principal.clone(), Change::Resume(ResumeSchedule {}));
         let group = self.context.system_group()?;
@@ -167,11 +159,8 @@ impl ScheduleService for Api {
     }
 
     async fn trigger_schedule(&self, request: Request<v1::TriggerScheduleRequest>) -> Reply<v1::TriggerScheduleResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
+        let (request_context, mut message, _permit) = self.admit(request, Admission::change)?;
         fill_request_id(&mut message.request_id)?;
-        let _permit = self.context.admission.change()?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
         if self.context.access.is_secure() {
             owned(&key, &self.existing_schedule(&key).await?).decide(&self.context)?;
@@ -198,11 +187,8 @@ impl ScheduleService for Api {
     }
 
     async fn backfill_schedule(&self, request: Request<v1::BackfillScheduleRequest>) -> Reply<v1::BackfillScheduleResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
+        let (request_context, mut message, _permit) = self.admit(request, Admission::change)?;
         fill_request_id(&mut message.request_id)?;
-        let _permit = self.context.admission.change()?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
         errors::must(OverlapPolicy::try_from(message.overlap).is_ok(), "overlap", "is not a policy that this version knows")?;
         let state = self.existing_schedule(&key).await?;
@@ -240,10 +226,7 @@ impl ScheduleService for Api {
     }
 
     async fn cancel_backfill(&self, request: Request<v1::CancelBackfillRequest>) -> Reply<v1::CancelBackfillResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         self.existing_schedule(&ScheduleKey::new(&message.namespace, &message.name)).await?;
         let by = principal(message.principal.clone());
         backfill::cancel(&self.context, &request_context, &message, by).boxed().await.map(Response::new)

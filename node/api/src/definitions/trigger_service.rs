@@ -17,6 +17,7 @@ use quorus_node_automation::triggers::{
 };
 use quorus_node_request::definitions::trigger::Source;
 use quorus_node_request::{
+    admission::Admission,
     caller,
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
@@ -115,10 +116,7 @@ impl TriggerService for Api {
     }
 
     async fn delete_trigger(&self, request: Request<v1::DeleteTriggerRequest>) -> Reply<v1::DeleteTriggerResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         let (namespace, name) = (&message.namespace, &message.name);
         let command = change(namespace, name, message.principal.clone(), Change::Delete(DeleteTrigger {}));
         let group = self.context.system_group()?;
@@ -135,10 +133,7 @@ impl TriggerService for Api {
     }
 
     async fn pause_trigger(&self, request: Request<v1::PauseTriggerRequest>) -> Reply<v1::PauseTriggerResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         let (namespace, name) = (&message.namespace, &message.name);
         limits::check_reason(&message.reason)?;
         let pause = Change::Pause(PauseTrigger { reason: message.reason.clone() });
@@ -155,10 +150,7 @@ impl TriggerService for Api {
     }
 
     async fn resume_trigger(&self, request: Request<v1::ResumeTriggerRequest>) -> Reply<v1::ResumeTriggerResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        named(&mut message.namespace, &message.name)?;
-        let _permit = self.context.admission.change()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::change)?;
         let (namespace, name) = (&message.namespace, &message.name);
         let command = change(namespace, name, message.principal.clone(), Change::Resume(ResumeTrigger {}));
         let group = self.context.system_group()?;

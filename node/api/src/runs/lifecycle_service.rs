@@ -2,8 +2,9 @@
 
 use quorus_engine::{Command, StepId};
 use quorus_node_request::{
+    admission::Admission,
     labels,
-    wire::{RequestContext, SizeLimit, from_proto, limits},
+    wire::{RequestContext, SizeLimit, from_proto},
 };
 use quorus_node_service::{
     Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, prepare_migration,
@@ -151,11 +152,8 @@ impl LifecycleService for Api {
     }
 
     async fn explain_run(&self, request: Request<v1::ExplainRunRequest>) -> Reply<v1::ExplainRunResponse> {
-        let request_context = RequestContext::of(&request);
+        let (request_context, message, _permit) = self.admit(request, Admission::read)?;
         let size_limit = request_context.size_limit()?;
-        let mut message = request.into_inner();
-        limits::check_run_key(&mut message.namespace, &message.run_id)?;
-        let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         // Only the leader of the shard knows which workers are free, so a queued step is explained
         // there.

@@ -5,8 +5,9 @@ use std::pin::Pin;
 
 use futures::{Stream, TryStreamExt as _};
 use quorus_node_request::{
+    admission::Admission,
     labels,
-    wire::{RequestContext, errors, from_proto, limits, to_proto},
+    wire::{RequestContext, errors, from_proto, to_proto},
 };
 use quorus_node_service::{
     Answered, Change, ChangeRun, StartRun, StartedRun, add_item_repairs, apply_known, list_runs, read_barrier, read_fresh,
@@ -70,11 +71,8 @@ impl RunService for Api {
     }
 
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Reply<v1::GetRunResponse> {
-        let request_context = RequestContext::of(&request);
+        let (request_context, message, _permit) = self.admit(request, Admission::read)?;
         let size_limit = request_context.size_limit()?;
-        let mut message = request.into_inner();
-        limits::check_run_key(&mut message.namespace, &message.run_id)?;
-        let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
             let ask = |channel, request| async { other_nodes::runs(channel).get_run(request).await };
@@ -132,11 +130,8 @@ impl RunService for Api {
     type WatchRunStream = Pin<Box<dyn Stream<Item = Result<v1::WatchRunResponse, Status>> + Send>>;
 
     async fn watch_run(&self, request: Request<v1::WatchRunRequest>) -> Reply<Self::WatchRunStream> {
-        let request_context = RequestContext::of(&request);
+        let (request_context, message, permit) = self.admit(request, Admission::watch)?;
         let size_limit = request_context.size_limit()?;
-        let mut message = request.into_inner();
-        limits::check_run_key(&mut message.namespace, &message.run_id)?;
-        let permit = self.context.admission.watch()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
             let ask = |channel| {
@@ -156,10 +151,7 @@ impl RunService for Api {
     }
 
     async fn get_run_history(&self, request: Request<v1::GetRunHistoryRequest>) -> Reply<v1::GetRunHistoryResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        limits::check_run_key(&mut message.namespace, &message.run_id)?;
-        let _permit = self.context.admission.read()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::read)?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
             let ask = |channel, request| async { other_nodes::runs(channel).get_run_history(request).await };
@@ -172,10 +164,7 @@ impl RunService for Api {
     }
 
     async fn list_items(&self, request: Request<v1::ListItemsRequest>) -> Reply<v1::ListItemsResponse> {
-        let request_context = RequestContext::of(&request);
-        let mut message = request.into_inner();
-        limits::check_run_key(&mut message.namespace, &message.run_id)?;
-        let _permit = self.context.admission.read()?;
+        let (request_context, message, _permit) = self.admit(request, Admission::read)?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
             let ask = |channel, request| async { other_nodes::runs(channel).list_items(request).await };
