@@ -4,6 +4,7 @@ mod email;
 mod files;
 mod git;
 mod polls;
+mod replaced;
 mod s3;
 mod slack;
 mod sql;
@@ -24,7 +25,7 @@ use crate::{
     harness::*,
 };
 
-/// A value that means something to shells, SQL, psql, curl, Terraform, YAML and the expressions of workflows.
+/// A value that means something to shells, SQL, curl, Terraform, YAML and the expressions of workflows.
 const ODD: &str =
     "--help 'a' \"b\" \\ \\n $(echo c) `echo d` $HOME ${1 + 1} %{if} %s :e; -- é日本🙂\n.quit\n\\q\nBcc: f@example.org\n.\n\tend \n";
 /// The value of the secret `password`.
