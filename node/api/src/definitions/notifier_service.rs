@@ -1,7 +1,7 @@
 //! The gRPC service for notifiers: apply, list, delete and test. Changes go to the leader of group 0.
 
 use futures::StreamExt as _;
-use quorus_engine::{Formula, Principal};
+use quorus_engine::Principal;
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;

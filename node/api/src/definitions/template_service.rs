@@ -67,7 +67,7 @@ impl TemplateService for Api {
         let mut template = request.get_ref().template.clone().unwrap_or_default();
         let metadata = template.metadata();
         named(&mut metadata.namespace, &metadata.name)?;
-        kind::check(&self.context, &template).await?;
+        template.check(&self.context)?;
         self.context.port.read_barrier().await?;
         let warnings = judge(&template, &self.context.draft(&[])?)?;
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.template, request.principal)).await?;

@@ -18,7 +18,7 @@ use quorus_node_service::{
     system::{STRICT_RULES, policies},
 };
 use quorus_node_state::{
-    limits::{LimitSpec, LimitTarget},
+    limits::LimitSpec,
     system::{FlowCommand, SystemCommand},
 };
 use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_service_server::LimitService};

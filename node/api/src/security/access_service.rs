@@ -1,7 +1,7 @@
 //! The service for access rules: grants, issuers, keys, and questions about them.
 
 use futures::FutureExt as _;
-use quorus_engine::{Formula, Principal, Timestamp};
+use quorus_engine::{Principal, Timestamp};
 
 use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide, fixed_keys, is_token_id};
 use quorus_node_base::{api_key, trust::Credentials};

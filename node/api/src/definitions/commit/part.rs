@@ -23,7 +23,7 @@ use quorus_proto::{
 use tonic::Status;
 
 use crate::definitions::{
-    kind::{self, HasMetadata, Key, Kind},
+    kind::{HasMetadata, Key, Kind},
     schedule_service, template_service, trigger_service,
     workflow_service::{self, DefinitionSource},
 };

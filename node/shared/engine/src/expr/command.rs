@@ -214,10 +214,6 @@ pub(super) fn hint_at_variable(command: &str, flaw: &mut Flaw) {
 }
 
 impl Command {
-    pub(super) fn members(&self) -> &[(String, Template)] {
-        &self.members
-    }
-
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let is_same = |(one, two): (&(String, Template), &(String, Template))| one.0 == two.0 && one.1.is_same_as(&two.1);
         self.text == other.text
