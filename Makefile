@@ -44,7 +44,7 @@ demo: setup ## Three nodes, one is killed and replaced by a fourth, and the proo
 
 .PHONY: sim
 sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seeds 500" PROFILE=measure for many)
-	$(CARGO) build $(WORKSPACE) $(if $(PROFILE),--bin quorus-chaos,--bins) --profile $(or $(PROFILE),dev)
+	$(CARGO) build $(WORKSPACE) --bin quorus-chaos --profile $(or $(PROFILE),dev)
 	$(PROGRAMS)/quorus-chaos sim $(or $(SIM),--seeds 30 --minutes 1 --complete)
 
 .PHONY: sim-recorded
@@ -69,20 +69,24 @@ gameday: setup ## All game days, long: every shipped experiment; SEEDS="1 2 3", 
 	@scripts/gameday.sh long $(SEEDS)
 
 .PHONY: test-upgrades
-test-upgrades: setup ## Of these, only the rolling upgrades and the old clients (FROM=COMMIT for one release)
-	@scripts/gameday.sh upgrades $(FROM)
+test-upgrades: setup ## Of these, only the rolling upgrades from the last release, and its clients
+	@scripts/gameday.sh upgrades
 
 .PHONY: fuzz
 fuzz: setup ## Fuzz each parser for a minute (SECONDS_EACH=300, ONLY=cron, JOBS=4; INPUT=FILE repeats a finding)
 	@scripts/fuzz.sh
 
 .PHONY: test
-test: setup ## All tests, those of the libraries included (ONLY=golden for Rust tests whose names contain it; ONLY=python)
+test: setup ## The tests of CI: a real slice of everything (ONLY=golden for Rust tests whose names contain it; ONLY=python)
 	@scripts/test.sh $(ONLY)
 
+.PHONY: test-all
+test-all: setup ## All that verify and test leave out; installs the programs that it needs, and needs root
+	@scripts/test-all.sh
+
 .PHONY: test-last-release
-test-last-release: setup ## The library tests and examples of the last release, unchanged, with today's code (ONLY=python)
-	$(CARGO) build $(WORKSPACE) --bins
+test-last-release: setup ## Of test-all, only the samples of the last release's manual with today's code (ONLY=python)
+	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-chaos
 	@scripts/last-release.sh $(ONLY)
 
 .PHONY: test-libraries
@@ -108,11 +112,11 @@ check: setup ## Before each commit: format, house rules, lints, and the tests wi
 	@scripts/test.sh --quick
 
 .PHONY: check-release
-check-release: setup ## Before a release: all checks that are too long for CI; takes hours, needs root (CHECKS="mutants sim")
+check-release: setup ## Before a release: all checks; takes hours, needs root, and goes on where it stopped (CHECKS="mutants fuzz")
 	@scripts/check-release.sh $(CHECKS)
 
 .PHONY: verify
-verify: setup ## Read-only gates: format, lints, docs, licences, API lint, house rules
+verify: setup ## Read-only gates of CI: format, lints, types, API lint, house rules
 	@scripts/verify.sh
 
 .PHONY: advisories

@@ -5,6 +5,7 @@
 #   scripts/conformance.sh install             installs pytest below ~/.cache/quorus. May run repeatedly
 #   scripts/conformance.sh test [NAME]         the scenarios, or those whose names contain NAME
 #   scripts/conformance.sh pytest ARGUMENT...  the scenarios, with --long, --library and the options of pytest
+#   scripts/conformance.sh last-release        the part of scripts/last-release.sh that reads the pages
 #   scripts/conformance.sh bench [--help]      steps a second with the worker of each library, or the cost of waits
 set -euo pipefail
 unset CDPATH
@@ -28,15 +29,24 @@ case $verb in
 install) install ;;
 test)
     install
-    exec "$tools/bin/pytest" "$suite/scenarios" --quiet -k "${1:-}"
+    case ${QUORUS_TIER:-} in
+    first) marks='not slow' ;;
+    rest) marks=slow ;;
+    *) marks='' ;;
+    esac
+    exec "$tools/bin/pytest" "$suite/scenarios" --quiet -k "${1:-}" -m "$marks"
     ;;
 pytest)
     install
     exec "$tools/bin/pytest" "$suite/scenarios" "$@"
     ;;
+last-release)
+    install
+    exec "$tools/bin/pytest" "$suite/last_release" --quiet "$@"
+    ;;
 bench) exec python3 "$suite/bench.py" "$@" ;;
 *)
-    echo "usage: scripts/conformance.sh install | test [NAME] | pytest ARGUMENT... | bench ARGUMENT..." >&2
+    echo "usage: scripts/conformance.sh install | test [NAME] | pytest ARGUMENT... | last-release | bench ARGUMENT..." >&2
     exit 2
     ;;
 esac

@@ -2,14 +2,13 @@
 # Runs game days: builds the programs, runs the experiments one after the other, and returns the
 # worst verdict.
 #
-#   scripts/gameday.sh short                 two experiments with real processes, for CI
+#   scripts/gameday.sh short [NAME...]       leader-kill and worker-kill, or one of them, with few runs
 #   scripts/gameday.sh long [SEED...]        all shipped experiments, once for each seed
-#   scripts/gameday.sh upgrades [COMMIT...]  only the upgrades and the old clients of `long`
+#   scripts/gameday.sh upgrades              only the part of `long` that needs the last release
 #   scripts/gameday.sh libraries [NAME...]   three experiments with the workers of each library
 #
-# Without root, `long` leaves out the experiments that need it. It upgrades clusters from each of the
-# releases below, whose programs it builds if they are not there, and uses their clients and workers with
-# nodes of this version.
+# Without root, `long` leaves out the experiments that need it. It builds the programs of the last release if they are
+# not there, upgrades clusters from them, and uses their client and worker with nodes of this version.
 #
 # With PROFILE=measure, release or dist, the programs are optimised, and the experiments judge speeds, too.
 #
@@ -21,57 +20,43 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 2
 
 profile=${PROFILE:-dev}
 export PROFILE=$profile
-# Commits of which the newest format of stored data is 1 to 5.
-releases=(5439346 d0f3bbda d8c687a2 42f0e566 ff1999f4)
-if [[ ${1:-} == upgrades && $# -gt 1 ]]; then releases=("${@:2}"); fi
 if [[ ${1:-} == long || ${1:-} == upgrades ]]; then
     # Built first: cargo compiles the workspace again after the build of another checkout.
-    for release in "${releases[@]}"; do scripts/released.sh "$release" >/dev/null || exit 2; done
+    old=$(scripts/released.sh) || exit 2
 fi
-scripts/cargo build --workspace --locked --bins --profile "$profile" || exit 2
+programs=(--bin quorusd --bin quorus --bin quorus-chaos)
+[[ ${1:-short} == short ]] || programs+=(--bin quorus-bench)
+scripts/cargo build --workspace --locked "${programs[@]}" --profile "$profile" || exit 2
 chaos=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/quorus-chaos
 results=${RESULTS:-results}
 worst=0
 lines=()
 
-day() { # day EXPERIMENT ARGUMENT...
+judge() { # judge NAME COMMAND...
     local code=0 verdicts=(valid VIOLATED)
-    "$chaos" run "$@" --results "$results" || code=$?
+    scripts/once.sh "$1-$(cksum <<<"$profile ${*:3}" | cut -d ' ' -f 1)" "${@:2}" || code=$?
     # A broken promise (code 1) is worse than an experiment that proved nothing (code 2).
     if ((code == 1)) || ((worst == 0)); then worst=$code; fi
     lines+=("$(printf '%-28s %s' "$1" "${verdicts[code]:-unknown}")")
 }
 
-upgrades() { # upgrades ARGUMENT...: upgrades a cluster from each release
-    local release old
-    for release in "${releases[@]}"; do
-        old=$(scripts/released.sh "$release")/quorusd
-        day rolling-upgrade --programs "1=$old,2=$old,3=$old" "$@"
-        lines[-1]+=", from commit $release"
-    done
+day() { judge "$1" "$chaos" run "$@" --results "$results"; } # day EXPERIMENT ARGUMENT...
+
+upgrade() { # upgrade ARGUMENT...
+    day rolling-upgrade --programs "1=$old/quorusd,2=$old/quorusd,3=$old/quorusd" "$@"
 }
 
-old_clients() { # uses the command line and the worker of each release
-    local release verdict
-    for release in "${releases[@]}"; do
-        verdict=valid
-        scripts/old-client.sh "$release" || { verdict=VIOLATED && worst=1; }
-        lines+=("$(printf '%-28s %s' old-client "$verdict"), from commit $release")
-    done
-}
-
-old_regions() { # upgrades clusters in several regions from the last release
-    local verdict=valid
-    # Nodes of the first two formats have no labels.
-    git merge-base --is-ancestor d8c687a2 "${releases[-1]}" || return 0
-    scripts/old-regions.sh "${releases[-1]}" || { verdict=VIOLATED && worst=1; }
-    lines+=("$(printf '%-28s %s' old-regions "$verdict"), from commit ${releases[-1]}")
+with_last_release() {
+    judge old-client scripts/old-client.sh
+    judge old-regions scripts/old-regions.sh
 }
 
 case ${1:-short} in
 short)
-    day leader-kill --seed 1 --runs 80 --rate 5 --mix small
-    day worker-kill --seed 2 --runs 60 --rate 5 --mix small
+    names=${*:2}
+    [[ ${names:-leader-kill} != *leader-kill* ]] || day leader-kill --seed 1 --runs 80 --rate 5 --mix small
+    [[ ${names:-worker-kill} != *worker-kill* ]] || day worker-kill --seed 2 --runs 60 --rate 5 --mix small
+    ((${#lines[@]})) || exit 2
     ;;
 long)
     shift
@@ -82,7 +67,7 @@ long)
     for seed in "${seeds[@]}"; do
         while IFS= read -r name; do
             if [[ $name == rolling-upgrade ]]; then
-                upgrades --seed "$seed"
+                upgrade --seed "$seed"
             elif [[ $name == large-copy && $profile == dev ]]; then
                 # Debug builds can't start a thousand runs a second.
                 day "$name" --seed "$seed" --var starts=20
@@ -96,14 +81,12 @@ long)
             fi
         done < <("$chaos" list --names)
     done
-    old_clients
-    old_regions
+    with_last_release
     for name in $left_out; do lines+=("$(printf '%-28s %s' "$name" "left out: it needs root")"); done
     ;;
 upgrades)
-    upgrades --seed 1
-    old_clients
-    old_regions
+    upgrade --seed 1
+    with_last_release
     ;;
 libraries)
     shift
@@ -122,7 +105,7 @@ libraries)
     done
     ;;
 *)
-    echo "usage: scripts/gameday.sh short | long [SEED...] | upgrades [COMMIT...] | libraries [NAME...]" >&2
+    echo "usage: scripts/gameday.sh short [NAME...] | long [SEED...] | upgrades | libraries [NAME...]" >&2
     exit 2
     ;;
 esac

@@ -4,7 +4,8 @@
 #   scripts/go.sh find              finds or installs Go, or fails
 #   scripts/go.sh install           also builds the program of the conformance suite
 #   scripts/go.sh generate          generates the package quorusv1 from proto/
-#   scripts/go.sh lint              gofmt, go vet and staticcheck, and whether go.mod and the generated code are current
+#   scripts/go.sh lint              gofmt and go vet, and whether go.mod and the generated code are current
+#   scripts/go.sh staticcheck       the linter of that name
 #   scripts/go.sh licences          prints MODULE|LICENCE for each module that the library is compiled with
 #   scripts/go.sh test [NAME...]    the tests with the race detector, or those whose names contain a NAME
 #   scripts/go.sh test-install      uses the library from a module outside of the checkout
@@ -66,9 +67,8 @@ lint)
         echo "go: run gofmt -w on: $unformatted" >&2
         exit 1
     fi
-    staticcheck=$(go -C "$library/internal/tools" tool -n staticcheck)
     for module in "${modules[@]}" "$library/internal/tools"; do
-        (cd "$module" && go mod tidy -diff && go vet -tags install ./... && "$staticcheck" -tags install ./...)
+        (cd "$module" && go mod tidy -diff && go vet -tags install ./...)
     done
     fresh=$(mktemp -d)
     trap 'rm -rf "$fresh"' EXIT
@@ -77,6 +77,13 @@ lint)
         echo "go: the generated code is outdated; run: scripts/go.sh generate" >&2
         exit 1
     fi
+    ;;
+staticcheck)
+    find_go
+    staticcheck=$(go -C "$library/internal/tools" tool -n staticcheck)
+    for module in "${modules[@]}" "$library/internal/tools"; do
+        (cd "$module" && "$staticcheck" -tags install ./...)
+    done
     ;;
 licences)
     find_go
@@ -109,7 +116,7 @@ test-install)
     exec go -C "$library" test -count=1 -v -tags install ./e2e/install
     ;;
 *)
-    echo "usage: scripts/go.sh find | install | generate | lint | licences | test [NAME...] | test-install | program ARGS..." >&2
+    echo "usage: scripts/go.sh find | install | generate | lint | staticcheck | licences | test [NAME...] | test-install | program ARGS..." >&2
     exit 2
     ;;
 esac

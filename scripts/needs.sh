@@ -4,6 +4,7 @@
 #
 #   scripts/needs.sh remedy NAME    prints how to get NAME, or nothing if this machine has it
 #   scripts/needs.sh install        installs what can be installed (Debian packages only as root)
+#   scripts/needs.sh install-ci     of these, only what `make verify test` needs
 #   scripts/needs.sh proxies        the same for the long tests with proxies; prints the folder with grpcurl
 set -euo pipefail
 unset CDPATH
@@ -65,32 +66,40 @@ install_packages() { # install_packages PACKAGE...
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-install() {
+# What CI needs: the gates of `make verify`, and the browser and the database of `make test`.
+install_for_ci() {
     local packages=()
-    has prometheus promtool || packages+=(prometheus)
-    has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
     has chromium chromedriver || packages+=(chromium chromium-driver)
-    has curl || packages+=(curl)
-    has podman runc busybox || packages+=(podman runc busybox-static)
-    has git || packages+=(git)
-    has git-lfs || packages+=(git-lfs)
-    has sqlite3 || packages+=(sqlite3)
     has_postgres || packages+=(postgresql)
-    has_mariadb || packages+=(mariadb-server-core mariadb-client-core)
-    has_nats || packages+=(nats-server)
-    has_smtp || packages+=(python3-aiosmtpd)
-    has ip || packages+=(iproute2)
+    has curl || packages+=(curl)
+    has git || packages+=(git)
     has shellcheck || packages+=(shellcheck)
     install_packages ${packages[@]+"${packages[@]}"}
     scripts/nextest.sh >/dev/null
     has actionlint || scripts/conda.sh actionlint actionlint actionlint >/dev/null
+    scripts/axe.sh
+    scripts/python.sh install
+    scripts/conformance.sh install
+    scripts/go.sh find
+}
+
+install() {
+    local packages=()
+    install_for_ci
+    has prometheus promtool || packages+=(prometheus)
+    has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
+    has podman runc busybox || packages+=(podman runc busybox-static)
+    has git-lfs || packages+=(git-lfs)
+    has sqlite3 || packages+=(sqlite3)
+    has_mariadb || packages+=(mariadb-server-core mariadb-client-core)
+    has_nats || packages+=(nats-server)
+    has_smtp || packages+=(python3-aiosmtpd)
+    has ip || packages+=(iproute2)
+    install_packages ${packages[@]+"${packages[@]}"}
     scripts/deny.sh --version >/dev/null
     scripts/oidc.sh
-    scripts/axe.sh
     scripts/mcp.sh
-    scripts/python.sh install
     scripts/chart.sh install
-    scripts/go.sh find
     has opa || scripts/opa.sh >/dev/null
     has tofu || scripts/conda.sh opentofu tofu opentofu >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null
@@ -110,9 +119,10 @@ proxies() {
 case ${1:-} in
 remedy) remedy "$2" ;;
 install) install ;;
+install-ci) install_for_ci ;;
 proxies) proxies ;;
 *)
-    echo "usage: scripts/needs.sh remedy NAME | install | proxies" >&2
+    echo "usage: scripts/needs.sh remedy NAME | install | install-ci | proxies" >&2
     exit 2
     ;;
 esac

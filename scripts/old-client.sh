@@ -1,15 +1,13 @@
 #!/usr/bin/env bash
-# Checks that the command line and the worker of a released commit work with an open cluster of this
+# Checks that the command line and the worker of the last release work with an open cluster of this
 # version: they apply a workflow, execute its command, wait for the run, and list it.
 #
-#   scripts/old-client.sh [COMMIT]      the first release by default
-#
-# `make build` builds the nodes, and scripts/released.sh builds the programs of the commit, once.
+# `make build` builds the nodes, and scripts/released.sh builds the programs of the release, once.
 set -euo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-old=$(scripts/released.sh "$@")/quorus
+old=$(scripts/released.sh)/quorus
 profile=${PROFILE:-dev}
 chaos=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/quorus-chaos
 folder=$(mktemp -d)

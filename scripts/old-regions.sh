@@ -1,15 +1,12 @@
 #!/usr/bin/env bash
-# Checks that clusters in several regions correct their layout after an upgrade from a released commit: each then survives the
-# loss of a region that would have stopped it before.
+# Upgrades clusters in several regions from the last release, and checks that each then survives the loss of a region.
 #
-#   scripts/old-regions.sh COMMIT
-#
-# `make build` builds the nodes, and scripts/released.sh builds the programs of the commit, once.
+# `make build` builds the nodes, and scripts/released.sh builds the programs of the release, once.
 set -euo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-old=$(scripts/released.sh "$1")/quorusd
+old=$(scripts/released.sh)/quorusd
 profile=${PROFILE:-dev}
 PATH=${CARGO_TARGET_DIR:-$PWD/target}/${profile/#dev/debug}:$PATH
 folder=$(mktemp -d)

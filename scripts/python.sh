@@ -50,15 +50,19 @@ lint() {
 }
 
 run_tests() {
-    local name names='' status=0
+    local name names='' marks='' status=0
     for name in "$@"; do
         # pytest reads the names as an expression, and no test has other characters in its name.
         [[ ! $name =~ ^[A-Za-z0-9_]+$ ]] || names+="${names:+ or }$name"
     done
     [[ $# -eq 0 || -n $names ]] || return 0
     export QUORUS_PROGRAMS=${QUORUS_PROGRAMS:-${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}/debug}
+    case ${QUORUS_TIER:-} in
+    first) marks='not slow' ;;
+    rest) marks=slow ;;
+    esac
     cd "$library"
-    "$folder/bin/python" -m pytest --quiet -p quorus.pytest_plugin -p no:cacheprovider -k "$names" || status=$?
+    "$folder/bin/python" -m pytest --quiet -p quorus.pytest_plugin -p no:cacheprovider -k "$names" -m "$marks" || status=$?
     # 5 means that no test has such a name.
     [[ $# -gt 0 && $status -eq 5 ]] || return "$status"
 }

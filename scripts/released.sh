@@ -3,16 +3,17 @@
 # and talk to them. `quorus-chaos run rolling-upgrade` begins with them.
 #
 #   scripts/released.sh [COMMIT]              prints the folder with quorusd, quorus and quorus-chaos
+#   scripts/released.sh last                  prints the commit of the last release
 #   scripts/released.sh golden FORMAT COMMIT  builds them, and lets them write the golden data:
 #                                             node/tests/golden/format-FORMAT.tar.gz
 #
-# COMMIT is the first release by default. The programs are built once and stay in the target folder,
+# COMMIT is the last release by default. The programs are built once and stay in the target folder,
 # where each commit has a folder of its own. They are optimised, unless PROFILE is `dev`.
 set -euo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-first_release=5439346
+last_release=469bec78 # 0.5.0
 target=${CARGO_TARGET_DIR:-$PWD/target}
 programs=(quorusd quorus quorus-chaos)
 profile=release suffix=
@@ -36,7 +37,7 @@ build() { # build COMMIT: prints the folder
         (
             export CARGO_TARGET_DIR=$target
             cd "$source"
-            scripts/cargo build --profile "$profile" --workspace --locked --bins >&2
+            scripts/cargo build --profile "$profile" --workspace --locked "${programs[@]/#/--bin=}" >&2
             # The next build replaces the programs in the target folder.
             cp "${programs[@]/#/$target/${profile/#dev/debug}/}" "$folder/"
         )
@@ -46,13 +47,14 @@ build() { # build COMMIT: prints the folder
 }
 
 case ${1:-} in
+last) echo "$last_release" ;;
 golden)
     if (($# != 3)); then
-        echo "say which format and which commit: scripts/released.sh golden 1 $first_release" >&2
+        echo "say which format and which commit: scripts/released.sh golden 6 $last_release" >&2
         exit 2
     fi
     folder=$(build "$3")
     exec scripts/golden.sh "$folder" "node/tests/golden/format-$2.tar.gz"
     ;;
-*) build "${1:-$first_release}" ;;
+*) build "${1:-$last_release}" ;;
 esac

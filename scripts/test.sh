@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Runs four suites side by side, and installs what they need: python, typescript, go and conformance. Then runs the tests
-# of the workspace, with nextest if it can be had, else with cargo test.
+# Runs the suites side by side, and installs what they need: python, typescript, go, conformance and sim. Then runs the
+# tests of the workspace, with nextest if it can be had, else with cargo test.
 #
-#   scripts/test.sh [--quick] [NAME...]
+#   scripts/test.sh            the tests of `make test`, and a game day
+#   scripts/test.sh --rest     all others, for `make test-all`
+#   scripts/test.sh --quick    of `make test`, only the tests of the workspace that start no cluster
+#   scripts/test.sh NAME...    the tests of the workspace whose names contain a NAME, from both tiers. The name of
+#                              a suite selects all of that suite, and SUITE:NAME its tests whose names contain NAME
 #
-# --quick leaves out these suites, the programs whose tests start clusters, and the documentation tests.
-# With names, only the tests of the workspace run whose names contain one of them. The name of a suite
-# selects that suite, and SUITE:NAME its tests whose names contain NAME.
-#
+# A test of the workspace belongs to the rest if it has the attribute `ignore`, unless `slice` below names it.
 # A test is skipped if this machine lacks what it needs (scripts/needs.sh). The script says so at its start
 # and at its end. With QUORUS_SKIP_NOTHING=1, that is a failure.
 set -euo pipefail
@@ -18,26 +19,42 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
 export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin:$CARGO_TARGET_DIR/vault/bin:$CARGO_TARGET_DIR/opa/bin:$CARGO_TARGET_DIR/opentofu/bin
 # Tests compare snapshots, but never write them.
 export INSTA_UPDATE=no
-# Property tests try the same cases each time. Set another number to try others.
-export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 
-targets=()
-quick=
-if [[ ${1:-} == --quick ]]; then
-    shift
-    quick=1
-    targets=(--lib --bin quorus-bench --bin quorus-demo --test integration --test surface --test vectors)
-fi
+# These need other programs, and are part of `make test` all the same: one browser, one database, and stored templates.
+slice=(
+    a_failed_run_shows_its_graph_its_cause_and_the_end_of_its_log_without_scrolling
+    postgres_keeps_values_and_transactions_and_names_its_failures
+)
+# `make test` does not compile these programs of tests.
+rest_programs='binary(=loads) | package(=quorus-kube)'
 
-suites=()
+suites=(python typescript go conformance sim)
 selected=()
-for name in "$@"; do
-    case ${name%%:*} in
-    python | typescript | go | conformance) suites+=("$name") ;;
-    *) selected+=("$name") ;;
-    esac
-done
-[[ -n $quick || $# -gt 0 ]] || suites=(python typescript go conformance)
+targets=()
+case ${1:-} in
+'')
+    tier=first
+    targets=(--lib --bin quorus-bench --bin quorus-demo)
+    targets+=(--test={integration,vectors,process,cluster,databases,budget})
+    ;;
+--quick)
+    tier=first suites=()
+    targets=(--lib --bin quorus-bench --bin quorus-demo --test integration --test vectors)
+    ;;
+--rest) tier=rest ;;
+*)
+    tier='' suites=()
+    for name in "$@"; do
+        case ${name%%:*} in
+        python | typescript | go | conformance) suites+=("$name") ;;
+        *) selected+=("$name") ;;
+        esac
+    done
+    ;;
+esac
+# The scripts of the suites read it.
+export QUORUS_TIER=$tier
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 
 scripts/setup.sh --tests
 
@@ -55,18 +72,6 @@ skip() { # skip WHAT NEED REMEDY
 }
 print_notes() { ((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"; }
 
-# A test with several cases counts once.
-count_tests() { # count_tests SUITE
-    local folders=("client/$1")
-    [[ $1 == conformance ]] || folders+=(examples)
-    case $1 in
-    python | conformance) set -- 'test_*.py' '^ *(async )?def test_' ;;
-    typescript) set -- '*.test.*' '^ *(test|it)\(' ;;
-    go) set -- '*_test.go' '^func (Test|Example)' ;;
-    esac
-    grep -rhE --include="$1" --exclude-dir={node_modules,build} "$2" "${folders[@]}" | wc -l
-}
-
 usable=()
 export QUORUS_MISSING_LIBRARIES=
 for pair in python:python typescript:node go:go conformance:python; do
@@ -78,13 +83,22 @@ for pair in python:python typescript:node go:go conformance:python; do
         usable+=("$suite")
         continue
     fi
-    what="$(count_tests "$suite") of the suite $suite"
+    what="the tests of the suite $suite"
     [[ $suite == conformance ]] || what+=", and its conformance scenarios," QUORUS_MISSING_LIBRARIES+=" $suite"
     skip "$what" "$need" "$remedy"
     for index in "${!suites[@]}"; do
         [[ ${suites[index]%%:*} != "$suite" ]] || unset 'suites[index]'
     done
 done
+
+run_suite() { # run_suite SUITE [NAME]
+    case $1:$tier in
+    sim:first) "$CARGO_TARGET_DIR/debug/quorus-chaos" sim --seeds 6 --minutes 1 --jobs 1 ;;
+    # Whether each feature has met a fault can be judged only of all seeds together.
+    sim:rest) "$CARGO_TARGET_DIR/debug/quorus-chaos" sim --seeds 30 --minutes 1 --jobs 1 --complete ;;
+    *) "scripts/$1.sh" test "${@:2}" ;;
+    esac
+}
 
 # The suites often wait, so the command runs meanwhile. The tests of the workspace can't: some count on a leader that stays.
 run_suites() { # run_suites [COMMAND...]
@@ -101,7 +115,9 @@ run_suites() { # run_suites [COMMAND...]
         # Without a trap, a command in the background ignores Ctrl-C.
         (
             trap - INT
-            exec "scripts/$suite.sh" test ${name:+"$name"}
+            SECONDS=0
+            trap 'echo "test: $suite took $SECONDS s"' EXIT
+            run_suite "$suite" ${name:+"$name"}
         ) >"$logs/$index" 2>&1 &
         pids[index]=$!
     done
@@ -117,7 +133,7 @@ run_suites() { # run_suites [COMMAND...]
     return "$failed"
 }
 
-if (($# && ${#selected[@]} == 0)); then
+if [[ -z $tier && ${#selected[@]} -eq 0 ]]; then
     [[ -z $refused ]] || exit 1
     print_notes
     # All that was asked for is skipped.
@@ -127,22 +143,35 @@ if (($# && ${#selected[@]} == 0)); then
     exit "$status"
 fi
 
-# Prints a line "NEED TEST" for each need of each test. Fails if a test is ignored without a need.
-needs() {
+# Prints a line "REASON TEST" for each reason of each ignored test: `slow`, or a need. Fails if a test has no such reason.
+reasons() {
     find . \( -name target -o -name .git -o -name node_modules \) -prune -o -name '*.rs' -exec awk '
         /^ *#\[ignore/ {
-            if (!sub(/^ *#\[ignore = "needs /, "")) { print FILENAME ": an ignored test must say what it needs" > "/dev/stderr"; exit 1 }
-            sub(/"\]$/, "")
-            count = split($0, needs, ", ")
+            if (!/"slow"\]$/ && !sub(/"needs /, "\"")) { print FILENAME ": an ignored test must be slow, or say what it needs" > "/dev/stderr"; exit 1 }
+            gsub(/^[^"]*"|"\]$/, "")
+            count = split($0, reasons, ", ")
         }
-        count && match($0, /fn [a-z0-9_]+/) { for (; count; count--) print needs[count], substr($0, RSTART + 3, RLENGTH - 3) }
+        count && match($0, /fn [a-z0-9_]+/) { for (; count; count--) print reasons[count], substr($0, RSTART + 3, RLENGTH - 3) }
     ' {} +
 }
 
-needs=$(needs)
+reasons=$(reasons)
+for test in "${slice[@]}"; do
+    grep -q " $test$" <<<"$reasons" || { echo "test: the slice names $test, which is no ignored test" >&2 && exit 1; }
+done
+of_slice=$(printf '%s\n' "${slice[@]}" | grep -wFf - <(echo "$reasons"))
+of_rest=$(printf '%s\n' "${slice[@]}" | grep -vwFf - <(echo "$reasons"))
+
 filters=(${selected[@]+"${selected[@]}"})
-names=$(cut -d' ' -f1 <<<"$needs" | sort -u)
-for need in $names; do
+case $tier in
+first)
+    reasons=$of_slice
+    while read -r _ test; do filters+=(--skip "$test"); done <<<"$of_rest"
+    ;;
+rest) reasons=$of_rest ;;
+esac
+
+for need in $(cut -d' ' -f1 <<<"$reasons" | grep -vx slow | sort -u); do
     remedy=$(scripts/needs.sh remedy "$need")
     if [[ $need == oidc && -z $remedy ]]; then PATH=$(scripts/runtime.sh node); fi
     [[ -n $remedy ]] || continue
@@ -150,25 +179,35 @@ for need in $names; do
     while read -r _ test; do
         filters+=(--skip "$test")
         count=$((count + 1))
-    done < <(grep "^$need " <<<"$needs")
+    done < <(grep "^$need " <<<"$reasons")
     skip "$count" "$need" "$remedy"
 done
 [[ -z $refused ]] || exit 1
 print_notes
 
-run_suites nice -n 19 scripts/cargo test --workspace --locked --no-run ${targets[@]+"${targets[@]}"} || status=$?
+cargo_options=(--workspace --locked ${targets[@]+"${targets[@]}"})
+began=$SECONDS
+run_suites nice -n 19 scripts/cargo test "${cargo_options[@]}" --no-run || status=$?
+echo "test: the programs, the suites and the build of the tests took $((SECONDS - began)) s"
+
 if nextest=$(scripts/nextest.sh); then
     export PATH=$PATH:$nextest
     export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((3 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
-    # nextest can't run documentation tests, and `--doc` would ignore `doctest = false`. Only their names contain "(line".
-    if [[ -z $quick && $# -eq 0 ]]; then
+    if [[ $tier == rest ]]; then
+        # nextest can't run documentation tests, and `--doc` would ignore `doctest = false`. Only their names contain "(line".
         scripts/cargo test --workspace --locked -- '(line' | sed '/^running 0 tests$/d; /ok\. 0 passed/d; /^$/d' || status=$?
+        cargo_options+=(--filterset "$rest_programs | test(/(^|::)($(cut -d' ' -f2 <<<"$of_rest" | paste -sd'|'))\$/)")
     fi
-    scripts/cargo nextest run --workspace --locked ${targets[@]+"${targets[@]}"} --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
+    scripts/cargo nextest run "${cargo_options[@]}" --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
 else
     notes+=("test: these tests ran without nextest, which is much faster; to get it: cargo install cargo-nextest --locked")
-    scripts/cargo test --workspace --locked ${targets[@]+"${targets[@]}"} --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
+    scripts/cargo test "${cargo_options[@]}" --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
+
+case ${1:-} in
+'') scripts/gameday.sh short leader-kill || status=$? ;;
+--rest) scripts/gameday.sh short worker-kill || status=$? ;;
+esac
 printf '%s' "$failed_logs"
 print_notes
 exit "$status"

@@ -4,7 +4,9 @@
 # After a failed check the others still run, so that one call shows every problem. The script fails
 # if any check fails.
 #
-# With --quick, only the format, the house rules and the lints are checked.
+#   scripts/verify.sh            the gates of `make verify`
+#   scripts/verify.sh --quick    only the format, the house rules and the lints of Rust
+#   scripts/verify.sh --rest     the gates of `make test-all`
 set -uo pipefail
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
@@ -18,26 +20,44 @@ gate() { # gate NAME COMMAND...
     scripts/timed.sh "verify: $name" "$@" || failed+=("$name")
 }
 
-gate format cargo fmt --all --check
-# benches/peer is a workspace of its own, because the other crates must not depend on what it needs.
-gate format-peer cargo fmt --manifest-path benches/peer/Cargo.toml --check
-gate house-rules scripts/tidy.sh
-gate lints scripts/cargo clippy --workspace --locked --all-targets -- -Dwarnings
-if [[ ${1:-} != --quick ]]; then
+rust_gates() {
+    gate format cargo fmt --all --check
+    # benches/peer is a workspace of its own, because the other crates must not depend on what it needs.
+    gate format-peer cargo fmt --manifest-path benches/peer/Cargo.toml --check
+    gate house-rules scripts/tidy.sh
+    gate lints scripts/cargo clippy --workspace --locked --all-targets -- -Dwarnings
+}
+
+other_gates() {
     gate shell-scripts scripts/shell.sh
     gate workflows scripts/workflows.sh
     gate python scripts/python.sh lint
     gate typescript scripts/typescript.sh lint
     gate go scripts/go.sh lint
-    gate chart scripts/chart.sh
     gate planted-bugs scripts/planted.sh check
-    gate licences scripts/licences.sh
     gate api-lint scripts/buf.sh
+}
+
+slow_gates() {
+    gate staticcheck scripts/go.sh staticcheck
+    gate chart scripts/chart.sh
+    gate licences scripts/licences.sh
+    gate site scripts/docs.sh
     # Private items get documentation, too, because the list of files in a module comment may link to
     # them. With the two variables that `cargo clippy` sets, the crates that it has checked are not checked again.
     RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ \
-        RUSTDOC=$PWD/scripts/rustdoc.sh RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
-fi
+        RUSTDOC=$PWD/scripts/rustdoc.sh RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" \
+        gate rustdoc scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
+}
+
+case ${1:-} in
+--quick) rust_gates ;;
+--rest) slow_gates ;;
+*)
+    rust_gates
+    other_gates
+    ;;
+esac
 
 if ((${#failed[@]})); then
     echo "verify: failed: ${failed[*]}" >&2

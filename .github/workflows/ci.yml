@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [verify docs, test test-last-release, sim chaos]
+        targets: [verify, test]
     uses: ./.github/workflows/run.yml
     with:
       command: .ci/run ${{ matrix.targets }}

@@ -13,10 +13,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [mutants, sim, sim-recorded, sim-layouts, gameday, test-libraries, fuzz, test-deploy]
+        check: [test-all, mutants, sim-1, sim-2, sim-3, sim-4, sim-recorded, sim-layouts, gameday, test-libraries, fuzz, test-deploy]
     uses: ./.github/workflows/run.yml
     with:
-      command: CHECKS=${{ matrix.check }} .ci/run check-release
+      command: scripts/needs.sh install && CHECKS=${{ matrix.check }} .ci/run check-release
 
   advisories:
     uses: ./.github/workflows/run.yml

@@ -29,6 +29,7 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "long: runs only with --long")
+    config.addinivalue_line("markers", "slow: runs in `make test-all`, not in `make test`")
     config.addinivalue_line("markers", "not_rust: needs calls that the Rust program lacks")
     # Lets the fixtures stop their processes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)

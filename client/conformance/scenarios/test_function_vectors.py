@@ -13,6 +13,8 @@ from harness import ROOT
 VECTORS = json.loads((ROOT / "client/conformance/vectors/functions.json").read_text())["vectors"]
 # More would spend the machine on asking for the state of runs.
 AT_ONCE = 10
+# The share of the vectors that `make test` plays.
+ONE_IN = 6
 
 
 def fate_of_worker(vector):
@@ -57,10 +59,13 @@ def plays(request, suite):
     return of
 
 
-def case(vector):
-    return pytest.param(vector, id=vector["name"], marks=() if vector.get("basic") else pytest.mark.not_rust)
+def case(number, vector):
+    marks = [] if vector.get("basic") else [pytest.mark.not_rust]
+    if number % ONE_IN or vector.get("alone"):
+        marks.append(pytest.mark.slow)
+    return pytest.param(vector, id=vector["name"], marks=marks)
 
 
-@pytest.mark.parametrize("vector", [case(vector) for vector in VECTORS])
+@pytest.mark.parametrize("vector", [case(number, vector) for number, vector in enumerate(VECTORS)])
 def test_vector(plays, library, vector):
     plays(library.name)[vector["name"]].result()
