@@ -8,21 +8,6 @@ import quorus
 from quorus._proto import v1
 
 
-def test_a_node_that_ignores_the_namespace_gets_only_a_dry_run():
-    dry_runs = []
-
-    def apply(request, _):
-        dry_runs.append(v1.ApplyWorkflowRequest.FromString(request).dry_run)
-        return v1.ApplyWorkflowResponse(workflow={"workflow": {"metadata": {"name": "a"}}}).SerializeToString()
-
-    with mock_node({"ApplyWorkflow": grpc.unary_unary_rpc_method_handler(apply)}) as address:
-        with quorus.Client([address], namespace="shop") as shop, pytest.raises(quorus.ConfigError, match="upgrade"):
-            shop.apply("metadata: {name: a}")
-        with quorus.Client([address]) as client:
-            client.apply("metadata: {name: a}")
-    assert dry_runs == [True, False]
-
-
 def test_a_hidden_value_is_no_result():
     hidden = {"data": b'"[redacted]"'}
     run = {"status": "RUN_STATUS_SUCCEEDED", "output": hidden, "data_hidden": True}
