@@ -208,7 +208,7 @@ type ListAuditEntriesRequest struct {
 	PageSize uint32 `protobuf:"varint,8,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// From the previous answer.
 	PageToken string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// List the newest entries first. Nodes of a version without this order are in `missing_nodes`.
+	// List the newest entries first.
 	NewestFirst bool `protobuf:"varint,10,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
 	// Leave out the calls that only read, unless they were refused.
 	WithoutReads  bool `protobuf:"varint,11,opt,name=without_reads,json=withoutReads,proto3" json:"without_reads,omitempty"`

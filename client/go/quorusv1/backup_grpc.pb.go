@@ -34,7 +34,7 @@ const (
 // BackupService backs the cluster up.
 type BackupServiceClient interface {
 	// Begins the backup, or changes its settings. Returns once the answering node has written, read and deleted a file there. Safe to repeat. Errors:
-	// BACKUP_UNUSABLE, BACKUP_OF_ANOTHER, FORMAT_NOT_ACTIVE.
+	// BACKUP_UNUSABLE, BACKUP_OF_ANOTHER.
 	StartBackup(ctx context.Context, in *StartBackupRequest, opts ...grpc.CallOption) (*StartBackupResponse, error)
 	// Adds a last mark to the backup, and ends it. What was written stays.
 	StopBackup(ctx context.Context, in *StopBackupRequest, opts ...grpc.CallOption) (*StopBackupResponse, error)
@@ -99,7 +99,7 @@ func (c *backupServiceClient) ListBackups(ctx context.Context, in *ListBackupsRe
 // BackupService backs the cluster up.
 type BackupServiceServer interface {
 	// Begins the backup, or changes its settings. Returns once the answering node has written, read and deleted a file there. Safe to repeat. Errors:
-	// BACKUP_UNUSABLE, BACKUP_OF_ANOTHER, FORMAT_NOT_ACTIVE.
+	// BACKUP_UNUSABLE, BACKUP_OF_ANOTHER.
 	StartBackup(context.Context, *StartBackupRequest) (*StartBackupResponse, error)
 	// Adds a last mark to the backup, and ends it. What was written stays.
 	StopBackup(context.Context, *StopBackupRequest) (*StopBackupResponse, error)

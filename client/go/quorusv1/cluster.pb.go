@@ -167,7 +167,7 @@ func (NodeChange) EnumDescriptor() ([]byte, []int) {
 type NodeState int32
 
 const (
-	// Said by a node of an older version.
+	// Not set.
 	NodeState_NODE_STATE_UNSPECIFIED NodeState = 0
 	// It leads shards and serves workers.
 	NodeState_NODE_STATE_ACTIVE NodeState = 1
@@ -224,7 +224,7 @@ func (NodeState) EnumDescriptor() ([]byte, []int) {
 type ShardState int32
 
 const (
-	// Said by a node of an older version.
+	// Not set.
 	ShardState_SHARD_STATE_UNSPECIFIED ShardState = 0
 	// A majority of its replicas follows its leader.
 	ShardState_SHARD_STATE_LED ShardState = 1
@@ -293,7 +293,7 @@ const (
 	ErasureState_ERASURE_STATE_DONE ErasureState = 2
 	// Its files may still have them. That includes a node that was not asked since its start.
 	ErasureState_ERASURE_STATE_FAILED ErasureState = 3
-	// The node does not answer, or runs a version before 0.5.0.
+	// The node does not answer.
 	ErasureState_ERASURE_STATE_UNREACHABLE ErasureState = 4
 )
 
@@ -713,9 +713,9 @@ type GetClusterStatusResponse struct {
 	Shards []*ShardStatus `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
 	// Workers whose streams end at the node that answered.
 	Workers []*WorkerStatus `protobuf:"bytes,5,rep,name=workers,proto3" json:"workers,omitempty"`
-	// In which format the cluster stores its data. Not set before there is a cluster, and by nodes that know no formats.
+	// In which format the cluster stores its data. Not set before there is a cluster.
 	Format *FormatStatus `protobuf:"bytes,6,opt,name=format,proto3" json:"format,omitempty"`
-	// Whether approvals by people whose identity is not verified are accepted. Not set in the same cases as `format`.
+	// Whether approvals by people whose identity is not verified are accepted. Not set before there is a cluster.
 	UnverifiedApprovals *UnverifiedApprovals `protobuf:"bytes,7,opt,name=unverified_approvals,json=unverifiedApprovals,proto3" json:"unverified_approvals,omitempty"`
 	// Replicas that move to another node, or will, in the order in which they do.
 	Moves []*ReplicaMove `protobuf:"bytes,8,rep,name=moves,proto3" json:"moves,omitempty"`
@@ -730,7 +730,7 @@ type GetClusterStatusResponse struct {
 	SplitsPending uint32 `protobuf:"varint,14,opt,name=splits_pending,json=splitsPending,proto3" json:"splits_pending,omitempty"`
 	// True if the strict rules for several teams are on.
 	StrictRules bool `protobuf:"varint,15,opt,name=strict_rules,json=strictRules,proto3" json:"strict_rules,omitempty"`
-	// What the loss of each region and zone would stop now. Empty if the nodes are all in one place, and from nodes before 0.5.0.
+	// What the loss of each region and zone would stop now. Empty if the nodes are all in one place.
 	Losses []*PlaceLoss `protobuf:"bytes,16,rep,name=losses,proto3" json:"losses,omitempty"`
 	// The region that should have the majority of each group: the first leader region of a cluster in exactly two regions. Otherwise empty.
 	MajorityRegion string `protobuf:"bytes,17,opt,name=majority_region,json=majorityRegion,proto3" json:"majority_region,omitempty"`
@@ -1256,7 +1256,7 @@ type ReplicaMove struct {
 	BeginsIn *durationpb.Duration `protobuf:"bytes,6,opt,name=begins_in,json=beginsIn,proto3" json:"begins_in,omitempty"`
 	// What the move waits for, in words. Empty if it waits for nothing.
 	WaitsFor string `protobuf:"bytes,7,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
-	// How many shards the replica has. 0 from older nodes, where it has one.
+	// How many shards the replica has.
 	ShardCount    uint32 `protobuf:"varint,8,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1495,7 +1495,9 @@ type FormatStatus struct {
 	// Nodes because of which the next one can't be activated.
 	Obstacles []*FormatObstacle `protobuf:"bytes,3,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
 	// When the next one is activated by itself, unless something changes. Not set while there are obstacles.
-	ActivatesIn   *durationpb.Duration `protobuf:"bytes,4,opt,name=activates_in,json=activatesIn,proto3" json:"activates_in,omitempty"`
+	ActivatesIn *durationpb.Duration `protobuf:"bytes,4,opt,name=activates_in,json=activatesIn,proto3" json:"activates_in,omitempty"`
+	// True if the active one is too old to be served. The node then answers only GetClusterStatus and FinalizeFormat.
+	TooOld        bool `protobuf:"varint,5,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1556,6 +1558,13 @@ func (x *FormatStatus) GetActivatesIn() *durationpb.Duration {
 		return x.ActivatesIn
 	}
 	return nil
+}
+
+func (x *FormatStatus) GetTooOld() bool {
+	if x != nil {
+		return x.TooOld
+	}
+	return false
 }
 
 // FormatObstacle is a node because of which a format can't be activated.
@@ -1681,7 +1690,9 @@ func (x *UnverifiedApprovals) GetChanged() *Switched {
 type FinalizeFormatRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only says whether it could be done.
-	DryRun        bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Nodes that don't answer, and that the activation does not wait for. Counts only while the active format is too old to be served.
+	WithoutNodes  []uint64 `protobuf:"varint,2,rep,packed,name=without_nodes,json=withoutNodes,proto3" json:"without_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1721,6 +1732,13 @@ func (x *FinalizeFormatRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *FinalizeFormatRequest) GetWithoutNodes() []uint64 {
+	if x != nil {
+		return x.WithoutNodes
+	}
+	return nil
 }
 
 // FinalizeFormatResponse is the answer of ClusterService.FinalizeFormat.
@@ -1903,8 +1921,7 @@ type NodeStatus struct {
 	ShardsLed uint32 `protobuf:"varint,5,opt,name=shards_led,json=shardsLed,proto3" json:"shards_led,omitempty"`
 	// Since when it has not answered the answering node; unset while it does. A node that never answered is silent since the answering node started.
 	SilentSince *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=silent_since,json=silentSince,proto3" json:"silent_since,omitempty"`
-	// Release of the time zone database that it computes with, such as "2026f"; "unknown" if its data does not tell. Empty if the node is not reachable, or of
-	// a version that does not tell.
+	// Release of the time zone database that it computes with, such as "2026f"; "unknown" if its data does not tell. Empty if the node is not reachable.
 	TimeZoneData string `protobuf:"bytes,7,opt,name=time_zone_data,json=timeZoneData,proto3" json:"time_zone_data,omitempty"`
 	// What it is to do.
 	State NodeState `protobuf:"varint,8,opt,name=state,proto3,enum=quorus.v1.NodeState" json:"state,omitempty"`
@@ -1916,7 +1933,7 @@ type NodeStatus struct {
 	Workers uint32 `protobuf:"varint,11,opt,name=workers,proto3" json:"workers,omitempty"`
 	// Where it is: its region, zone, host, and whatever else it was started with.
 	Labels map[string]string `protobuf:"bytes,12,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// How many Raft groups with shards it leads, as far as the answering node knows. Not set by older nodes.
+	// How many Raft groups with shards it leads, as far as the answering node knows.
 	GroupsLed *uint32 `protobuf:"varint,13,opt,name=groups_led,json=groupsLed,proto3,oneof" json:"groups_led,omitempty"`
 	// Free bytes on the disk with its data folder. Not set if that is not known.
 	DiskFreeBytes *uint64 `protobuf:"varint,14,opt,name=disk_free_bytes,json=diskFreeBytes,proto3,oneof" json:"disk_free_bytes,omitempty"`
@@ -2100,7 +2117,6 @@ type ShardStatus struct {
 	// Nodes whose replica can't lead, since it can't be read or stops again and again. Their logs say why.
 	UnfitNodes []uint64 `protobuf:"varint,8,rep,packed,name=unfit_nodes,json=unfitNodes,proto3" json:"unfit_nodes,omitempty"`
 	// The Raft group that has the shard. Its number is that of its first shard. All shards of a group have the same status.
-	// Not set by older nodes, where each shard is a group of its own.
 	Group *uint32 `protobuf:"varint,9,opt,name=group,proto3,oneof" json:"group,omitempty"`
 	// True while the group is being split off another one.
 	Splitting bool `protobuf:"varint,10,opt,name=splitting,proto3" json:"splitting,omitempty"`
@@ -3060,21 +3076,23 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x120\n" +
 	"\n" +
 	"endangered\x18\x02 \x03(\v2\x10.quorus.v1.PlaceR\n" +
-	"endangered\"\xb1\x01\n" +
+	"endangered\"\xca\x01\n" +
 	"\fFormatStatus\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\rR\x06active\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\rR\x04next\x127\n" +
 	"\tobstacles\x18\x03 \x03(\v2\x19.quorus.v1.FormatObstacleR\tobstacles\x12<\n" +
-	"\factivates_in\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vactivatesIn\"]\n" +
+	"\factivates_in\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vactivatesIn\x12\x17\n" +
+	"\atoo_old\x18\x05 \x01(\bR\x06tooOld\"]\n" +
 	"\x0eFormatObstacle\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\"^\n" +
 	"\x13UnverifiedApprovals\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12-\n" +
-	"\achanged\x18\x02 \x01(\v2\x13.quorus.v1.SwitchedR\achanged\"0\n" +
+	"\achanged\x18\x02 \x01(\v2\x13.quorus.v1.SwitchedR\achanged\"U\n" +
 	"\x15FinalizeFormatRequest\x12\x17\n" +
-	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"J\n" +
+	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12#\n" +
+	"\rwithout_nodes\x18\x02 \x03(\x04R\fwithoutNodes\"J\n" +
 	"\x16FinalizeFormatResponse\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\"\x81\x01\n" +

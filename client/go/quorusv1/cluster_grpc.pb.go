@@ -50,20 +50,20 @@ type ClusterServiceClient interface {
 	CompareReplicas(ctx context.Context, in *CompareReplicasRequest, opts ...grpc.CallOption) (*CompareReplicasResponse, error)
 	// Returns what a bug report needs of one node. It has no secrets, and no inputs or outputs of runs. Works without a quorum, too.
 	GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*GetDiagnosticsResponse, error)
-	// Activates the next format of stored data. This can't be taken back. Changes nothing if the newest format is active. Errors: NODES_NOT_UPGRADED names the nodes that can't
-	// read the format, or don't answer.
+	// Activates the next format of stored data. This can't be taken back. Changes nothing if the newest format is active.
+	// Errors: NODES_NOT_UPGRADED names the nodes that run an older program, or don't answer.
 	FinalizeFormat(ctx context.Context, in *FinalizeFormatRequest, opts ...grpc.CallOption) (*FinalizeFormatResponse, error)
-	// Allows or refuses approvals by people whose identity is not verified. Errors: FORMAT_NOT_ACTIVE.
+	// Allows or refuses approvals by people whose identity is not verified.
 	SetUnverifiedApprovals(ctx context.Context, in *SetUnverifiedApprovalsRequest, opts ...grpc.CallOption) (*SetUnverifiedApprovalsResponse, error)
-	// Turns the strict rules for several teams on or off. Needs format 5. Safe to repeat.
+	// Turns the strict rules for several teams on or off. Safe to repeat.
 	SetStrictRules(ctx context.Context, in *SetStrictRulesRequest, opts ...grpc.CallOption) (*SetStrictRulesResponse, error)
 	// Drains, removes or replaces a node, or takes that back. Returns when the change is recorded. GetClusterStatus shows the progress. A repeated call changes nothing. Errors:
-	// NODE_NOT_FOUND, NODE_ANSWERS, NODE_SILENT, NODE_LEAVES, NEEDS_MAJORITY, NEEDS_NODES, FORMAT_NOT_ACTIVE.
+	// NODE_NOT_FOUND, NODE_ANSWERS, NODE_SILENT, NODE_LEAVES, NEEDS_MAJORITY, NEEDS_NODES.
 	ChangeNode(ctx context.Context, in *ChangeNodeRequest, opts ...grpc.CallOption) (*ChangeNodeResponse, error)
-	// Says in which regions leaders should be. Leaderships move there within seconds. Errors: FORMAT_NOT_ACTIVE.
+	// Says in which regions leaders should be. Leaderships move there within seconds.
 	SetLeaderRegions(ctx context.Context, in *SetLeaderRegionsRequest, opts ...grpc.CallOption) (*SetLeaderRegionsResponse, error)
 	// Moves the leaderships out of a region, and gives its workers no more tasks, until UndrainRegion. Returns when that is recorded. Safe to repeat.
-	// Errors: NEEDS_MAJORITY if the cluster would not survive the loss of the region, FORMAT_NOT_ACTIVE.
+	// Errors: NEEDS_MAJORITY if the cluster would not survive the loss of the region.
 	DrainRegion(ctx context.Context, in *DrainRegionRequest, opts ...grpc.CallOption) (*DrainRegionResponse, error)
 	// Ends the drain of a region. Safe to repeat.
 	UndrainRegion(ctx context.Context, in *UndrainRegionRequest, opts ...grpc.CallOption) (*UndrainRegionResponse, error)
@@ -226,20 +226,20 @@ type ClusterServiceServer interface {
 	CompareReplicas(context.Context, *CompareReplicasRequest) (*CompareReplicasResponse, error)
 	// Returns what a bug report needs of one node. It has no secrets, and no inputs or outputs of runs. Works without a quorum, too.
 	GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*GetDiagnosticsResponse, error)
-	// Activates the next format of stored data. This can't be taken back. Changes nothing if the newest format is active. Errors: NODES_NOT_UPGRADED names the nodes that can't
-	// read the format, or don't answer.
+	// Activates the next format of stored data. This can't be taken back. Changes nothing if the newest format is active.
+	// Errors: NODES_NOT_UPGRADED names the nodes that run an older program, or don't answer.
 	FinalizeFormat(context.Context, *FinalizeFormatRequest) (*FinalizeFormatResponse, error)
-	// Allows or refuses approvals by people whose identity is not verified. Errors: FORMAT_NOT_ACTIVE.
+	// Allows or refuses approvals by people whose identity is not verified.
 	SetUnverifiedApprovals(context.Context, *SetUnverifiedApprovalsRequest) (*SetUnverifiedApprovalsResponse, error)
-	// Turns the strict rules for several teams on or off. Needs format 5. Safe to repeat.
+	// Turns the strict rules for several teams on or off. Safe to repeat.
 	SetStrictRules(context.Context, *SetStrictRulesRequest) (*SetStrictRulesResponse, error)
 	// Drains, removes or replaces a node, or takes that back. Returns when the change is recorded. GetClusterStatus shows the progress. A repeated call changes nothing. Errors:
-	// NODE_NOT_FOUND, NODE_ANSWERS, NODE_SILENT, NODE_LEAVES, NEEDS_MAJORITY, NEEDS_NODES, FORMAT_NOT_ACTIVE.
+	// NODE_NOT_FOUND, NODE_ANSWERS, NODE_SILENT, NODE_LEAVES, NEEDS_MAJORITY, NEEDS_NODES.
 	ChangeNode(context.Context, *ChangeNodeRequest) (*ChangeNodeResponse, error)
-	// Says in which regions leaders should be. Leaderships move there within seconds. Errors: FORMAT_NOT_ACTIVE.
+	// Says in which regions leaders should be. Leaderships move there within seconds.
 	SetLeaderRegions(context.Context, *SetLeaderRegionsRequest) (*SetLeaderRegionsResponse, error)
 	// Moves the leaderships out of a region, and gives its workers no more tasks, until UndrainRegion. Returns when that is recorded. Safe to repeat.
-	// Errors: NEEDS_MAJORITY if the cluster would not survive the loss of the region, FORMAT_NOT_ACTIVE.
+	// Errors: NEEDS_MAJORITY if the cluster would not survive the loss of the region.
 	DrainRegion(context.Context, *DrainRegionRequest) (*DrainRegionResponse, error)
 	// Ends the drain of a region. Safe to repeat.
 	UndrainRegion(context.Context, *UndrainRegionRequest) (*UndrainRegionResponse, error)

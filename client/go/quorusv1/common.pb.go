@@ -567,7 +567,7 @@ type Run struct {
 	ItemStepsLeftOut uint32 `protobuf:"varint,43,opt,name=item_steps_left_out,json=itemStepsLeftOut,proto3" json:"item_steps_left_out,omitempty"`
 	// True for a dry run, which executes only steps that change nothing.
 	DryRun bool `protobuf:"varint,70,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// True if somebody retried, restarted, compensated or migrated the run, or skipped one of its steps. Repairs before format 4 don't count.
+	// True if somebody retried, restarted, compensated or migrated the run, or skipped one of its steps.
 	Repaired bool `protobuf:"varint,60,opt,name=repaired,proto3" json:"repaired,omitempty"`
 	// The last five repairs, oldest first. The history has all.
 	Repairs []*RunRepair `protobuf:"bytes,61,rep,name=repairs,proto3" json:"repairs,omitempty"`

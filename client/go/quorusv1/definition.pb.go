@@ -351,7 +351,7 @@ type Commit struct {
 	// The name of the set that the definitions form. Without it, each stays in the set that it has.
 	Set string `protobuf:"bytes,3,opt,name=set,proto3" json:"set,omitempty"`
 	// True to delete the other members of the set. A namespace for which the commit has no definition is pruned only if it was last
-	// applied together with one for which it has, which is recorded from format 6 on. Members in other namespaces stay, with a warning.
+	// applied together with one for which it has. Members in other namespaces stay, with a warning.
 	Prune bool `protobuf:"varint,4,opt,name=prune,proto3" json:"prune,omitempty"`
 	// The commit is refused if it would delete more definitions than this. Default: any number.
 	MaxDeletions *uint32 `protobuf:"varint,5,opt,name=max_deletions,json=maxDeletions,proto3,oneof" json:"max_deletions,omitempty"`
@@ -560,7 +560,7 @@ type DefinitionRefusal struct {
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The message for people.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// True if the message says what to do, although others with this reason don't. Nodes before 0.5.0 don't set it.
+	// True if the message says what to do, although others with this reason don't.
 	HasRemedy     *bool `protobuf:"varint,4,opt,name=has_remedy,json=hasRemedy,proto3,oneof" json:"has_remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -29,7 +29,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// DefinitionService applies commits. Each definition needs the permission of its own method, such as ApplyWorkflow. Needs format 5.
+// DefinitionService applies commits. Each definition needs the permission of its own method, such as ApplyWorkflow.
 type DefinitionServiceClient interface {
 	// Applies and deletes all definitions of a commit, or none. The error names the first one that is refused. Safe to repeat.
 	ApplyDefinitions(ctx context.Context, in *ApplyDefinitionsRequest, opts ...grpc.CallOption) (*ApplyDefinitionsResponse, error)
@@ -69,7 +69,7 @@ func (c *definitionServiceClient) PlanDefinitions(ctx context.Context, in *PlanD
 // All implementations must embed UnimplementedDefinitionServiceServer
 // for forward compatibility.
 //
-// DefinitionService applies commits. Each definition needs the permission of its own method, such as ApplyWorkflow. Needs format 5.
+// DefinitionService applies commits. Each definition needs the permission of its own method, such as ApplyWorkflow.
 type DefinitionServiceServer interface {
 	// Applies and deletes all definitions of a commit, or none. The error names the first one that is refused. Safe to repeat.
 	ApplyDefinitions(context.Context, *ApplyDefinitionsRequest) (*ApplyDefinitionsResponse, error)

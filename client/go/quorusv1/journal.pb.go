@@ -36,15 +36,15 @@ const (
 	JournalKind_JOURNAL_KIND_WAIT JournalKind = 2
 	// The function has published a value.
 	JournalKind_JOURNAL_KIND_PUBLISH JournalKind = 3
-	// A call has begun. A later entry names this one as its `begin`. With `child`, it starts a child run. Since format 6.
+	// A call has begun. A later entry names this one as its `begin`. With `child`, it starts a child run.
 	JournalKind_JOURNAL_KIND_BEGIN JournalKind = 4
-	// The function has cancelled the child run that `begin` names. Since format 6.
+	// The function has cancelled the child run that `begin` names.
 	JournalKind_JOURNAL_KIND_CANCEL JournalKind = 5
-	// The function has taken the new way of the patch with this name. Since format 6.
+	// The function has taken the new way of the patch with this name.
 	JournalKind_JOURNAL_KIND_PATCH JournalKind = 6
-	// A person has retried the task, and has kept its journal. Only nodes write these entries. Since format 6.
+	// A person has retried the task, and has kept its journal. Only nodes write these entries.
 	JournalKind_JOURNAL_KIND_RETRY JournalKind = 7
-	// The step was cancelled, and the function may tidy up. Only nodes write these entries. Since format 6.
+	// The step was cancelled, and the function may tidy up. Only nodes write these entries.
 	JournalKind_JOURNAL_KIND_STOP JournalKind = 8
 )
 
@@ -101,7 +101,7 @@ func (JournalKind) EnumDescriptor() ([]byte, []int) {
 	return file_quorus_v1_journal_proto_rawDescGZIP(), []int{0}
 }
 
-// JournalEntry is the end of one call of a durable function. A journal has its entries in the order in which the calls ended. Since format 5.
+// JournalEntry is the end of one call of a durable function. A journal has its entries in the order in which the calls ended.
 type JournalEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What was called.
@@ -130,15 +130,15 @@ type JournalEntry struct {
 	Sender string `protobuf:"bytes,12,opt,name=sender,proto3" json:"sender,omitempty"`
 	// The child run that a wait was for.
 	ChildRunId string `protobuf:"bytes,13,opt,name=child_run_id,json=childRunId,proto3" json:"child_run_id,omitempty"`
-	// The position of the call's BEGIN in the journal, from 1. 0 if it has none. Since format 6.
+	// The position of the call's BEGIN in the journal, from 1. 0 if it has none.
 	Begin uint32 `protobuf:"varint,14,opt,name=begin,proto3" json:"begin,omitempty"`
-	// Of a BEGIN: the workflow of the child run to start, with `value` as its input. It must be among the `children` of the task. Since format 6.
+	// Of a BEGIN: the workflow of the child run to start, with `value` as its input. It must be among the `children` of the task.
 	Child string `protobuf:"bytes,15,opt,name=child,proto3" json:"child,omitempty"`
-	// The id of the signal that ended a wait, or of the signal that a published value replies to. Since format 6.
+	// The id of the signal that ended a wait, or of the signal that a published value replies to.
 	SignalId string `protobuf:"bytes,16,opt,name=signal_id,json=signalId,proto3" json:"signal_id,omitempty"`
-	// True if the function is repairable. The entry then resets the counts of failures and preemptions, and a mismatch blocks the function from now on. Since format 6.
+	// True if the function is repairable. The entry then resets the counts of failures and preemptions, and a mismatch blocks the function from now on.
 	Repairable bool `protobuf:"varint,17,opt,name=repairable,proto3" json:"repairable,omitempty"`
-	// True if the function gets one more attempt when its step is cancelled from now on. Since format 6.
+	// True if the function gets one more attempt when its step is cancelled from now on.
 	TidiesUp      bool `protobuf:"varint,18,opt,name=tidies_up,json=tidiesUp,proto3" json:"tidies_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -300,7 +300,7 @@ func (x *JournalEntry) GetTidiesUp() bool {
 	return false
 }
 
-// JournalWait is one of the open waits of a function. It is for a time, for a signal, or for the first of both. Since format 6.
+// JournalWait is one of the open waits of a function. It is for a time, for a signal, or for the first of both.
 type JournalWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The `name`, `call`, `after`, `fingerprint`, `begin`, `repairable` and `tidies_up` of the entry that will end the wait.
@@ -405,7 +405,7 @@ func (*JournalWait_ForMs) isJournalWait_Time() {}
 
 func (*JournalWait_Until) isJournalWait_Time() {}
 
-// JournalWaits has all open waits of a function. Each that ends gets an entry, and the others stay open. Since format 6.
+// JournalWaits has all open waits of a function. Each that ends gets an entry, and the others stay open.
 type JournalWaits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 1,000. A signal goes to the first that names it.
@@ -460,7 +460,7 @@ func (x *JournalWaits) GetChildren() []uint32 {
 	return nil
 }
 
-// JournalAnswer has the entries of waits that have ended while their attempt went on. Since format 6.
+// JournalAnswer has the entries of waits that have ended while their attempt went on.
 type JournalAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whose.
@@ -532,7 +532,7 @@ type JournalAppend struct {
 	// Of the kinds STEP, PUBLISH, BEGIN, CANCEL and PATCH. Together at most 3 MiB, and each value at most 2 MiB.
 	Entries []*JournalEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
 	// In place of `entries`: asks the node to end those of these waits that are over. Their entries come in a JournalAnswer, which may be lost.
-	// Nothing happens if none is over, or if the journal has more than `offset` entries. Since format 6.
+	// Nothing happens if none is over, or if the journal has more than `offset` entries.
 	Poll          *JournalWaits `protobuf:"bytes,3,opt,name=poll,proto3" json:"poll,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

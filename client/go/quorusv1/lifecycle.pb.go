@@ -1020,7 +1020,7 @@ type RetryRunRequest struct {
 	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Lets the run use so much more than the budget of its workflow. Must not be negative.
 	RaiseBudget float64 `protobuf:"fixed64,6,opt,name=raise_budget,json=raiseBudget,proto3" json:"raise_budget,omitempty"`
-	// Durable functions go on from their journals, with the same idempotency keys. Refused if the work of one was undone. Since format 6.
+	// Durable functions go on from their journals, with the same idempotency keys. Refused if the work of one was undone.
 	KeepJournal   bool `protobuf:"varint,7,opt,name=keep_journal,json=keepJournal,proto3" json:"keep_journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1983,7 +1983,7 @@ type ExplainRunResponse struct {
 	Waiting []*WaitingReason `protobuf:"bytes,3,rep,name=waiting,proto3" json:"waiting,omitempty"`
 	// How many of these did not fit into this message.
 	WaitingLeftOut uint32 `protobuf:"varint,4,opt,name=waiting_left_out,json=waitingLeftOut,proto3" json:"waiting_left_out,omitempty"`
-	// The parts of each sentence in `run_reasons`, in the same order. Nodes before version 0.4.0 leave it empty.
+	// The parts of each sentence in `run_reasons`, in the same order.
 	RunReasonParts []*RunReason `protobuf:"bytes,5,rep,name=run_reason_parts,json=runReasonParts,proto3" json:"run_reason_parts,omitempty"`
 	// What failed commands wrote last, for up to three steps. Empty for callers who may not see the data of runs.
 	LastLines []*LastLines `protobuf:"bytes,10,rep,name=last_lines,json=lastLines,proto3" json:"last_lines,omitempty"`

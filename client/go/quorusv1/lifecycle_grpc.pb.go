@@ -47,8 +47,7 @@ const (
 // key that its input does not give).
 //
 // With a request id, a call can be repeated for 7 days: the repetition returns the run and changes nothing. The same id can be used for calls of different methods. Without an
-// id, a repeated call counts as another one. REQUEST_ID_REUSED: the id was already used for a call of the same method with other content. Clusters check this since format 2 of
-// stored data.
+// id, a repeated call counts as another one. REQUEST_ID_REUSED: the id was already used for a call of the same method with other content.
 type LifecycleServiceClient interface {
 	// Queues a signal for a run. Signals with the same name are used in the order of their arrival. Each signal goes to the first `signal` step that it matches.
 	//
@@ -250,8 +249,7 @@ func (c *lifecycleServiceClient) ExplainRun(ctx context.Context, in *ExplainRunR
 // key that its input does not give).
 //
 // With a request id, a call can be repeated for 7 days: the repetition returns the run and changes nothing. The same id can be used for calls of different methods. Without an
-// id, a repeated call counts as another one. REQUEST_ID_REUSED: the id was already used for a call of the same method with other content. Clusters check this since format 2 of
-// stored data.
+// id, a repeated call counts as another one. REQUEST_ID_REUSED: the id was already used for a call of the same method with other content.
 type LifecycleServiceServer interface {
 	// Queues a signal for a run. Signals with the same name are used in the order of their arrival. Each signal goes to the first `signal` step that it matches.
 	//

@@ -95,7 +95,7 @@ const (
 	NotifierEvent_NOTIFIER_EVENT_APPROVAL_WAITS NotifierEvent = 5
 	// The error budget of an objective is spent. Over when the budget has recovered.
 	NotifierEvent_NOTIFIER_EVENT_SLO_BURNS NotifierEvent = 6
-	// A run will probably fail: its expected end is after its timeout, or a step that is still to come has no worker or an open breaker. Over when that no longer holds. Since format 6.
+	// A run will probably fail: its expected end is after its timeout, or a step that is still to come has no worker or an open breaker. Over when that no longer holds.
 	NotifierEvent_NOTIFIER_EVENT_AT_RISK NotifierEvent = 7
 )
 
@@ -235,7 +235,7 @@ type NotifierSpec struct {
 	To []*NotifierReceiver `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`
 	// A link for the messages, such as `https://console.example.org/runs/{namespace}/{run}`. The braces are replaced by the namespace and the id of the run.
 	Link string `protobuf:"bytes,4,opt,name=link,proto3" json:"link,omitempty"`
-	// Which messages about runs have the same key, and so become one alert. Default: run. Since format 4.
+	// Which messages about runs have the same key, and so become one alert. Default: run.
 	GroupBy       NotifierGrouping `protobuf:"varint,5,opt,name=group_by,json=groupBy,proto3,enum=quorus.v1.NotifierGrouping" json:"group_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -174,9 +174,9 @@ type LimitSpec struct {
 	// Limits how much all attempts together may use in an hour, a day or a month. `per` is required. When the budget is used up, tasks wait until the next hour, day or month
 	// (`on_exceeded: pause`), or fail. No budget stops compensations.
 	Budget *Budget `protobuf:"bytes,8,opt,name=budget,proto3" json:"budget,omitempty"`
-	// The namespaces whose attempts count against the limit, or `*` for all. A step of another namespace that names the limit fails. Default: all, but with strict rules no step can name the limit. Since format 5.
+	// The namespaces whose attempts count against the limit, or `*` for all. A step of another namespace that names the limit fails. Default: all, but with strict rules no step can name the limit.
 	Namespaces []string `protobuf:"bytes,10,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Lets the concurrency adapt between this number and `concurrency`. It begins here, rises while attempts succeed, and falls when they fail or get slow. Since format 6.
+	// Lets the concurrency adapt between this number and `concurrency`. It begins here, rises while attempts succeed, and falls when they fail or get slow.
 	MinConcurrency uint32 `protobuf:"varint,11,opt,name=min_concurrency,json=minConcurrency,proto3" json:"min_concurrency,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -317,7 +317,7 @@ type LimitSpec_Host struct {
 }
 
 type LimitSpec_Match struct {
-	// All `task` steps of the runs for which this CEL condition holds, for example `run.namespace == 'ml'`. It reads `run`, as `match` of a notifier does. Since format 4.
+	// All `task` steps of the runs for which this CEL condition holds, for example `run.namespace == 'ml'`. It reads `run`, as `match` of a notifier does.
 	Match string `protobuf:"bytes,9,opt,name=match,proto3,oneof"`
 }
 
@@ -888,15 +888,15 @@ type TokenIssuer struct {
 	Scopes []string `protobuf:"bytes,7,rep,name=scopes,proto3" json:"scopes,omitempty"`
 	// The OAuth client secret. Only some issuers, such as Google, give one to programs on users' machines. Everybody who can reach the cluster can read it.
 	ClientSecret string `protobuf:"bytes,8,opt,name=client_secret,json=clientSecret,proto3" json:"client_secret,omitempty"`
-	// The client id of the web console at the issuer. Tokens with this `aud` are accepted, too. Default: `client_id`. Since format 4.
+	// The client id of the web console at the issuer. Tokens with this `aud` are accepted, too. Default: `client_id`.
 	ConsoleClientId string `protobuf:"bytes,9,opt,name=console_client_id,json=consoleClientId,proto3" json:"console_client_id,omitempty"`
-	// The OAuth client secret for `console_client_id`. Only cluster-admins can read it. Since format 4.
+	// The OAuth client secret for `console_client_id`. Only cluster-admins can read it.
 	ConsoleClientSecret string `protobuf:"bytes,10,opt,name=console_client_secret,json=consoleClientSecret,proto3" json:"console_client_secret,omitempty"`
-	// Further values of `aud` that are accepted, such as the client id of a proxy. Since format 4.
+	// Further values of `aud` that are accepted, such as the client id of a proxy.
 	OtherAudiences []string `protobuf:"bytes,11,rep,name=other_audiences,json=otherAudiences,proto3" json:"other_audiences,omitempty"`
-	// True if the claim `email` counts in tokens without `email_verified`. Set it only if people can't choose their addresses. Since format 4.
+	// True if the claim `email` counts in tokens without `email_verified`. Set it only if people can't choose their addresses.
 	TrustEmail bool `protobuf:"varint,12,opt,name=trust_email,json=trustEmail,proto3" json:"trust_email,omitempty"`
-	// The issuer's public keys, as the text of a JSON Web Key Set. Default: nodes fetch them from the issuer. Since format 4.
+	// The issuer's public keys, as the text of a JSON Web Key Set. Default: nodes fetch them from the issuer.
 	Keys          string `protobuf:"bytes,13,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

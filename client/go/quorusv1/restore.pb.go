@@ -139,7 +139,7 @@ type GetRestoreReportResponse struct {
 	SchedulesCount uint64 `protobuf:"varint,10,opt,name=schedules_count,json=schedulesCount,proto3" json:"schedules_count,omitempty"`
 	// The first of them.
 	Schedules []*MissedFirings `protobuf:"bytes,11,rep,name=schedules,proto3" json:"schedules,omitempty"`
-	// How many runs had not ended at the restored time, by namespace. The old cluster may have executed all of their remaining steps, which a release executes again. This field and the following ones are empty if the restored state has format 3.
+	// How many runs had not ended at the restored time, by namespace. The old cluster may have executed all of their remaining steps, which a release executes again.
 	OpenRunCounts map[string]uint64 `protobuf:"bytes,12,rep,name=open_run_counts,json=openRunCounts,proto3" json:"open_run_counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The first of these runs.
 	OpenRuns []*DoubtfulRun `protobuf:"bytes,13,rep,name=open_runs,json=openRuns,proto3" json:"open_runs,omitempty"`

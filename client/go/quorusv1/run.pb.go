@@ -294,9 +294,9 @@ const (
 	EventType_EVENT_TYPE_STEP_JOURNALED EventType = 53
 	// Search values of the run have changed. `payload` has the new ones, and `reason` says why a value is missing.
 	EventType_EVENT_TYPE_SEARCH_VALUES_SET EventType = 54
-	// A function has ended, and its step ends when its child runs have. Since format 6.
+	// A function has ended, and its step ends when its child runs have.
 	EventType_EVENT_TYPE_STEP_CLOSING EventType = 55
-	// The run no longer recognises `total` signals of a function's earlier rounds if they are sent again. Since format 6.
+	// The run no longer recognises `total` signals of a function's earlier rounds if they are sent again.
 	EventType_EVENT_TYPE_SIGNALS_FORGOTTEN EventType = 56
 )
 
@@ -465,7 +465,7 @@ type StartRunRequest struct {
 	// The time by which the run should be done. If the workflow has an `expect`, the earlier time counts.
 	ExpectedBy *timestamppb.Timestamp `protobuf:"bytes,21,opt,name=expected_by,json=expectedBy,proto3" json:"expected_by,omitempty"`
 	// How long the answer may wait for the end of the run, at most until the deadline of the call. This saves a WatchRun for a short run. A node may answer sooner, for
-	// example if it has no room for another watch, if the caller may not watch the run, or if its version is before 0.3.0. So look at the status of the run in the answer,
+	// example if it has no room for another watch, or if the caller may not watch the run. So look at the status of the run in the answer,
 	// and watch it if it has not ended. SignalWithStartRun never waits.
 	Wait *durationpb.Duration `protobuf:"bytes,22,opt,name=wait,proto3" json:"wait,omitempty"`
 	// True: the answer does not need the steps and values of the run, so nodes may leave them out. SignalWithStartRun ignores it.
@@ -1345,7 +1345,7 @@ type ListRunsResponse struct {
 	Runs []*Run `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
 	// Empty when there is no more.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// As in GetRunResponse. Also not set if a node of an older version answered for some shards.
+	// As in GetRunResponse.
 	AsOf *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	// With `for_report`: the workflows of which removed runs may have started in the time that the filter selects. Its other conditions are not applied.
 	Removed []*RemovedRuns `protobuf:"bytes,4,rep,name=removed,proto3" json:"removed,omitempty"`
@@ -1420,7 +1420,7 @@ func (x *ListRunsResponse) GetRemovedLeftOut() uint32 {
 	return 0
 }
 
-// RemovedRuns says that runs of a workflow were removed, by retention or by a purge. Removals before format 4 are not known.
+// RemovedRuns says that runs of a workflow were removed, by retention or by a purge.
 type RemovedRuns struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the workflow.
@@ -1499,7 +1499,7 @@ type WatchRunRequest struct {
 	MaxStaleness *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// Show the ended run as GetRun does, with its steps and values. This needs a `from_sequence` after the last event, for example the highest number.
 	WholeRun bool `protobuf:"varint,6,opt,name=whole_run,json=wholeRun,proto3" json:"whole_run,omitempty"`
-	// Send an empty part after 20 s without one, so that proxies keep the stream open. Nodes before 0.5.0 send none.
+	// Send an empty part after 20 s without one, so that proxies keep the stream open.
 	KeepAlive     bool `protobuf:"varint,7,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1593,7 +1593,7 @@ type WatchRunResponse struct {
 	Run *Run `protobuf:"bytes,2,opt,name=run,proto3" json:"run,omitempty"`
 	// As in GetRunResponse, and only in the first part.
 	AsOf *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
-	// True if `run` has its steps and values. Nodes of the first versions never send them.
+	// True if `run` has its steps and values.
 	WholeRun      bool `protobuf:"varint,4,opt,name=whole_run,json=wholeRun,proto3" json:"whole_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

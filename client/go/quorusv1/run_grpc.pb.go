@@ -57,8 +57,7 @@ type RunServiceClient interface {
 	// Starts a run. The same request id (with the same run id) returns the same run, for 7 days. REQUEST_ID_REUSED: it started a run of another workflow,
 	// or with another input.
 	StartRun(ctx context.Context, in *StartRunRequest, opts ...grpc.CallOption) (*StartRunResponse, error)
-	// Starts a dry run, which executes only steps that change nothing. Its id gets the prefix `dry-run-`. Errors: those of StartRun; FORMAT_NOT_ACTIVE. Nodes before version
-	// 0.3.0 answer UNIMPLEMENTED, and start nothing.
+	// Starts a dry run, which executes only steps that change nothing. Its id gets the prefix `dry-run-`. Errors: those of StartRun.
 	StartDryRun(ctx context.Context, in *StartDryRunRequest, opts ...grpc.CallOption) (*StartDryRunResponse, error)
 	// Returns a run with its steps. Linearizable unless `consistency` or `max_staleness` allows an older answer.
 	GetRun(ctx context.Context, in *GetRunRequest, opts ...grpc.CallOption) (*GetRunResponse, error)
@@ -232,8 +231,7 @@ type RunServiceServer interface {
 	// Starts a run. The same request id (with the same run id) returns the same run, for 7 days. REQUEST_ID_REUSED: it started a run of another workflow,
 	// or with another input.
 	StartRun(context.Context, *StartRunRequest) (*StartRunResponse, error)
-	// Starts a dry run, which executes only steps that change nothing. Its id gets the prefix `dry-run-`. Errors: those of StartRun; FORMAT_NOT_ACTIVE. Nodes before version
-	// 0.3.0 answer UNIMPLEMENTED, and start nothing.
+	// Starts a dry run, which executes only steps that change nothing. Its id gets the prefix `dry-run-`. Errors: those of StartRun.
 	StartDryRun(context.Context, *StartDryRunRequest) (*StartDryRunResponse, error)
 	// Returns a run with its steps. Linearizable unless `consistency` or `max_staleness` allows an older answer.
 	GetRun(context.Context, *GetRunRequest) (*GetRunResponse, error)

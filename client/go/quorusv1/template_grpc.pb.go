@@ -30,7 +30,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TemplateService keeps templates. Needs format 5.
+// TemplateService keeps templates.
 type TemplateServiceClient interface {
 	// Makes or changes a template. No workflow changes until it is applied again.
 	ApplyTemplate(ctx context.Context, in *ApplyTemplateRequest, opts ...grpc.CallOption) (*ApplyTemplateResponse, error)
@@ -82,7 +82,7 @@ func (c *templateServiceClient) ListTemplates(ctx context.Context, in *ListTempl
 // All implementations must embed UnimplementedTemplateServiceServer
 // for forward compatibility.
 //
-// TemplateService keeps templates. Needs format 5.
+// TemplateService keeps templates.
 type TemplateServiceServer interface {
 	// Makes or changes a template. No workflow changes until it is applied again.
 	ApplyTemplate(context.Context, *ApplyTemplateRequest) (*ApplyTemplateResponse, error)

@@ -228,9 +228,9 @@ type TriggerSpec struct {
 	Start *EventRun `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
 	// The run that gets the event as a signal.
 	Signal *EventSignal `protobuf:"bytes,7,opt,name=signal,proto3" json:"signal,omitempty"`
-	// The events are the ends of runs, and none are posted. Since format 5.
+	// The events are the ends of runs, and none are posted.
 	After *RunEnds `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
-	// The events are those that a workflow fetches, and none are posted. Since format 5.
+	// The events are those that a workflow fetches, and none are posted.
 	Poll          *Poll `protobuf:"bytes,9,opt,name=poll,proto3" json:"poll,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -336,7 +336,7 @@ type RunEnds struct {
 	Workflows []string `protobuf:"bytes,1,rep,name=workflows,proto3" json:"workflows,omitempty"`
 	// The statuses that count: `succeeded`, `failed`, `cancelled` or `terminated`. Default: succeeded.
 	Status []RunStatus `protobuf:"varint,2,rep,packed,name=status,proto3,enum=quorus.v1.RunStatus" json:"status,omitempty"`
-	// True if a run that is repaired and ends with the same status again has another event. Default: a run has one event for each status. Since format 6.
+	// True if a run that is repaired and ends with the same status again has another event. Default: a run has one event for each status.
 	EachEnd       bool `protobuf:"varint,3,opt,name=each_end,json=eachEnd,proto3" json:"each_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -36,7 +36,7 @@ const (
 type TrustServiceClient interface {
 	// Shows how connections are protected, and which nodes have a certificate.
 	GetTrust(ctx context.Context, in *GetTrustRequest, opts ...grpc.CallOption) (*GetTrustResponse, error)
-	// Says whether connections must be encrypted. Asking again for the same changes nothing. Errors: NODES_WITHOUT_CERTIFICATE, FORMAT_NOT_ACTIVE.
+	// Says whether connections must be encrypted. Asking again for the same changes nothing. Errors: NODES_WITHOUT_CERTIFICATE.
 	SetSecurity(ctx context.Context, in *SetSecurityRequest, opts ...grpc.CallOption) (*SetSecurityResponse, error)
 	// Makes a token with which new nodes can join. Errors: NO_ISSUER.
 	CreateJoinToken(ctx context.Context, in *CreateJoinTokenRequest, opts ...grpc.CallOption) (*CreateJoinTokenResponse, error)
@@ -112,7 +112,7 @@ func (c *trustServiceClient) DropRoot(ctx context.Context, in *DropRootRequest, 
 type TrustServiceServer interface {
 	// Shows how connections are protected, and which nodes have a certificate.
 	GetTrust(context.Context, *GetTrustRequest) (*GetTrustResponse, error)
-	// Says whether connections must be encrypted. Asking again for the same changes nothing. Errors: NODES_WITHOUT_CERTIFICATE, FORMAT_NOT_ACTIVE.
+	// Says whether connections must be encrypted. Asking again for the same changes nothing. Errors: NODES_WITHOUT_CERTIFICATE.
 	SetSecurity(context.Context, *SetSecurityRequest) (*SetSecurityResponse, error)
 	// Makes a token with which new nodes can join. Errors: NO_ISSUER.
 	CreateJoinToken(context.Context, *CreateJoinTokenRequest) (*CreateJoinTokenResponse, error)

@@ -827,12 +827,12 @@ type TaskOutcome_Suspended struct {
 }
 
 type TaskOutcome_Blocked struct {
-	// The code of the function has a mistake, or does not fit its journal. The task is tried again until other code is there. Only if `Task.format` is at least 6.
+	// The code of the function has a mistake, or does not fit its journal. The task is tried again until other code is there.
 	Blocked *Failure `protobuf:"bytes,8,opt,name=blocked,proto3,oneof"`
 }
 
 type TaskOutcome_Continued struct {
-	// The function begins its next round, with an empty journal and a new idempotency key. Only if `Task.format` is at least 6.
+	// The function begins its next round, with an empty journal and a new idempotency key.
 	Continued *TaskContinued `protobuf:"bytes,9,opt,name=continued,proto3,oneof"`
 }
 
@@ -963,7 +963,7 @@ type TaskSuspended struct {
 	Child string `protobuf:"bytes,6,opt,name=child,proto3" json:"child,omitempty"`
 	// The input of that run.
 	ChildInput *Payload `protobuf:"bytes,7,opt,name=child_input,json=childInput,proto3" json:"child_input,omitempty"`
-	// In place of all other fields but `journal_length`: several waits. The task gets a new attempt when the first has ended. Only if `Task.format` is at least 6.
+	// In place of all other fields but `journal_length`: several waits. The task gets a new attempt when the first has ended.
 	Waits         *JournalWaits `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1670,7 +1670,7 @@ type Task struct {
 	InDoubt bool `protobuf:"varint,23,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
 	// How many of the worker's slots the task takes; 0 means 1. Nodes count them, so a worker need not.
 	Slots uint32 `protobuf:"varint,24,opt,name=slots,proto3" json:"slots,omitempty"`
-	// True if the cluster keeps a journal for the task, and takes the outcome `suspended`. That needs format 5.
+	// Always true: the cluster keeps a journal for the task, and takes the outcome `suspended`.
 	HasJournal bool `protobuf:"varint,25,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
 	// The journal: what earlier attempts have recorded. It has at most 25,000 entries and 16 MiB, plus the entry that ended the last wait.
 	Journal []*JournalEntry `protobuf:"bytes,26,rep,name=journal,proto3" json:"journal,omitempty"`
@@ -1682,7 +1682,7 @@ type Task struct {
 	FailsOnCrash bool `protobuf:"varint,35,opt,name=fails_on_crash,json=failsOnCrash,proto3" json:"fails_on_crash,omitempty"`
 	// The time that the attempt should get to stop when the worker shuts down. 0 leaves that to the worker.
 	CancelGraceMs uint64 `protobuf:"varint,40,opt,name=cancel_grace_ms,json=cancelGraceMs,proto3" json:"cancel_grace_ms,omitempty"`
-	// The active format of the cluster's data. 0 before format 6.
+	// The active format of the cluster's data.
 	Format uint32 `protobuf:"varint,41,opt,name=format,proto3" json:"format,omitempty"`
 	// The workflows that the function may start as child runs.
 	Children []string `protobuf:"bytes,42,rep,name=children,proto3" json:"children,omitempty"`

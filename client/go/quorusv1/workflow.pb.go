@@ -878,17 +878,17 @@ type WorkflowSpec struct {
 	Budget *Budget `protobuf:"bytes,12,opt,name=budget,proto3" json:"budget,omitempty"`
 	// The time by which a run should be done. After that, the run is late: notifiers report it, and the run continues.
 	Expect *Expect `protobuf:"bytes,21,opt,name=expect,proto3" json:"expect,omitempty"`
-	// Values by name, which expressions read as `constants.<name>`. They contain no expressions themselves. Since format 4.
+	// Values by name, which expressions read as `constants.<name>`. They contain no expressions themselves.
 	Constants map[string]*JsonValue `protobuf:"bytes,22,rep,name=constants,proto3" json:"constants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Settings for all steps that don't have their own. Since format 4.
+	// Settings for all steps that don't have their own.
 	Defaults *StepDefaults `protobuf:"bytes,23,opt,name=defaults,proto3" json:"defaults,omitempty"`
-	// Templates by name, which steps name in `use`. `apply` adds a copy of each shared template that the workflow uses. Since format 5.
+	// Templates by name, which steps name in `use`. `apply` adds a copy of each shared template that the workflow uses.
 	Templates map[string]*TemplateSpec `protobuf:"bytes,24,rep,name=templates,proto3" json:"templates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// What becomes of the other steps when a step fails and nothing handles that. Default: cancel. Since format 5.
+	// What becomes of the other steps when a step fails and nothing handles that. Default: cancel.
 	OnStepFailure OnStepFailure `protobuf:"varint,25,opt,name=on_step_failure,json=onStepFailure,proto3,enum=quorus.v1.OnStepFailure" json:"on_step_failure,omitempty"`
-	// Values that runs are found by, such as `customer: ${input.customer}`. One that reads steps is set when these have ended. At most 16. Since format 5.
+	// Values that runs are found by, such as `customer: ${input.customer}`. One that reads steps is set when these have ended. At most 16.
 	Search map[string]string `protobuf:"bytes,26,rep,name=search,proto3" json:"search,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// True if each step waits for the one before it, in all lists of steps. False says that steps without `needs` are meant to run at the same time. Since format 6.
+	// True if each step waits for the one before it, in all lists of steps. False says that steps without `needs` are meant to run at the same time.
 	Sequential    *bool `protobuf:"varint,27,opt,name=sequential,proto3,oneof" json:"sequential,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1070,7 +1070,7 @@ type TemplateSpec struct {
 	SharedWith []string `protobuf:"bytes,4,rep,name=shared_with,json=sharedWith,proto3" json:"shared_with,omitempty"`
 	// Set by `apply` in a workflow's copy of a shared template: its namespace and name.
 	CopiedFrom string `protobuf:"bytes,5,opt,name=copied_from,json=copiedFrom,proto3" json:"copied_from,omitempty"`
-	// Like `sequential` of a workflow, which does not apply in templates. Since format 6.
+	// Like `sequential` of a workflow, which does not apply in templates.
 	Sequential    *bool `protobuf:"varint,6,opt,name=sequential,proto3,oneof" json:"sequential,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1169,12 +1169,12 @@ type StepDefaults struct {
 	Headers map[string]string `protobuf:"bytes,8,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Allows addresses of private networks in each `http` step, query of a gate or guard, and sink of an `emit`. A step can't turn this off.
 	AllowPrivate bool `protobuf:"varint,9,opt,name=allow_private,json=allowPrivate,proto3" json:"allow_private,omitempty"`
-	// The `on_crash` of each `task` and `http`, except for steps with `read_only`. Since format 6.
+	// The `on_crash` of each `task` and `http`, except for steps with `read_only`.
 	OnCrash OnCrash `protobuf:"varint,10,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
-	// The `errors` of each `task`, `http` and `emit`. They apply after a step's own. Since format 6.
+	// The `errors` of each `task`, `http` and `emit`. They apply after a step's own.
 	Errors []*ErrorRule `protobuf:"bytes,11,rep,name=errors,proto3" json:"errors,omitempty"`
 	// A mapping that is added to the `with` of each task of the type "quorus.container", also in templates. Variables in `env` are added by name, and `profiles` come before the
-	// step's own. Since format 6.
+	// step's own.
 	Container     *Template `protobuf:"bytes,12,opt,name=container,proto3" json:"container,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1302,7 +1302,7 @@ type Expect struct {
 	// A time of the day, such as `06:00 Europe/Berlin`: the next one after the start. Without a time zone it is UTC.
 	DoneBy string `protobuf:"bytes,2,opt,name=done_by,json=doneBy,proto3" json:"done_by,omitempty"`
 	// A factor from 1 to 1,000: a run should take at most this many times the p95 of the workflow's last 50 successful runs. With fewer than ten of them, it has no effect. Not for
-	// schedules. Since format 4.
+	// schedules.
 	TimesUsual    *float64 `protobuf:"fixed64,3,opt,name=times_usual,json=timesUsual,proto3,oneof" json:"times_usual,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1616,15 +1616,15 @@ type Step struct {
 	// What to do when an attempt fails. For a container: all of its steps are compensated and then executed again.
 	Retry *RetryPolicy `protobuf:"bytes,5,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The longest time from when the step is ready to its end, with all retries and waits. Default: 1 hour for `http` and `emit`, 24 hours for `gate`, no limit for the others.
-	// `${...}` can compute it when the step becomes ready, since format 5.
+	// `${...}` can compute it when the step becomes ready.
 	Timeout *durationpb.Duration `protobuf:"bytes,6,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// A CEL expression whose value is a duration such as "90s", in place of `timeout`. In YAML: `timeout: "${...}"`. Since format 5.
+	// A CEL expression whose value is a duration such as "90s", in place of `timeout`. In YAML: `timeout: "${...}"`.
 	TimeoutExpression string `protobuf:"bytes,18,opt,name=timeout_expression,json=timeoutExpression,proto3" json:"timeout_expression,omitempty"`
 	// The longest time that one attempt may take. Only for `task`, `http`, `gate` and `emit`. Default: 1 hour for `task`, 30 seconds for `http` and `emit`, the step's `timeout`
 	// for `gate`.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,7,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
 	// A factor from 1 to 1,000 that shortens `attempt_timeout` to this many times the step's usual duration, but not below 5 seconds. Each further attempt gets twice as long.
-	// Only for `task`, `http` and `emit`, and not in loops. Since format 6.
+	// Only for `task`, `http` and `emit`, and not in loops.
 	AttemptTimeoutTimesUsual *float64 `protobuf:"fixed64,19,opt,name=attempt_timeout_times_usual,json=attemptTimeoutTimesUsual,proto3,oneof" json:"attempt_timeout_times_usual,omitempty"`
 	// The longest time that the step may wait for a worker. Only for `task`, `http`, `gate` and `emit`. Default: 24 hours.
 	ScheduleTimeout *durationpb.Duration `protobuf:"bytes,8,opt,name=schedule_timeout,json=scheduleTimeout,proto3" json:"schedule_timeout,omitempty"`
@@ -1646,11 +1646,11 @@ type Step struct {
 	Limits []string `protobuf:"bytes,16,rep,name=limits,proto3" json:"limits,omitempty"`
 	// JSON Schema of the output, used to check the paths of expressions. Only for `task`, `http`, `signal` and `workflow`.
 	OutputSchema *JsonValue `protobuf:"bytes,17,opt,name=output_schema,json=outputSchema,proto3" json:"output_schema,omitempty"`
-	// Declares that the step changes nothing, so that a dry run executes it. Quorus does not check that. Only for `task` and `http`. Since format 4.
+	// Declares that the step changes nothing, so that a dry run executes it. Quorus does not check that. Only for `task` and `http`.
 	ReadOnly bool `protobuf:"varint,70,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	// In a template: the parameters of fields that take no text, by paths such as "retry.max_attempts". In YAML, write `${input.NAME}` in the field. Since format 5.
+	// In a template: the parameters of fields that take no text, by paths such as "retry.max_attempts". In YAML, write `${input.NAME}` in the field.
 	FromParameters map[string]string `protobuf:"bytes,71,rep,name=from_parameters,json=fromParameters,proto3" json:"from_parameters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Rules that name the failures of attempts, and say which are retried. The first that matches applies. Only for `task`, `http` and `emit`. Since format 6.
+	// Rules that name the failures of attempts, and say which are retried. The first that matches applies. Only for `task`, `http` and `emit`.
 	Errors []*ErrorRule `protobuf:"bytes,72,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The kind of the step. Exactly one is required.
 	//
@@ -2062,7 +2062,7 @@ type Step_Fail struct {
 }
 
 type Step_Use struct {
-	// Executes the steps of a template, as a group. `with` has its parameters. Since format 5.
+	// Executes the steps of a template, as a group. `with` has its parameters.
 	Use *UseStep `protobuf:"bytes,33,opt,name=use,proto3,oneof"`
 }
 
@@ -2347,7 +2347,7 @@ type Compensation struct {
 	Labels map[string]string `protobuf:"bytes,9,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Names of `Limit` resources that attempts count against.
 	Limits []string `protobuf:"bytes,10,rep,name=limits,proto3" json:"limits,omitempty"`
-	// As for a step. Since format 6.
+	// As for a step.
 	Errors []*ErrorRule `protobuf:"bytes,11,rep,name=errors,proto3" json:"errors,omitempty"`
 	// The kind of the compensation. Exactly one is required.
 	//
@@ -2557,12 +2557,12 @@ type Compensation_Emit struct {
 }
 
 type Compensation_Use struct {
-	// Executes the steps of a template. `with` has its parameters. Since format 6.
+	// Executes the steps of a template. `with` has its parameters.
 	Use *UseStep `protobuf:"bytes,24,opt,name=use,proto3,oneof"`
 }
 
 type Compensation_Group struct {
-	// Not for definitions: the steps of `use`, once they are copied from the template. Since format 6.
+	// Not for definitions: the steps of `use`, once they are copied from the template.
 	Group *GroupStep `protobuf:"bytes,25,opt,name=group,proto3,oneof"`
 }
 
@@ -2591,13 +2591,13 @@ type TaskStep struct {
 	Selectors map[string]string `protobuf:"bytes,4,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Queues that are tried one after another. Each attempt gets the last checkpoint of the previous one.
 	Pools []*Pool `protobuf:"bytes,5,rep,name=pools,proto3" json:"pools,omitempty"`
-	// How many of a worker's slots the task takes, from 1 to 1000. A worker has as many slots as its `--concurrency`. Default: 1. Since format 4.
+	// How many of a worker's slots the task takes, from 1 to 1000. A worker has as many slots as its `--concurrency`. Default: 1.
 	Slots *uint32 `protobuf:"varint,6,opt,name=slots,proto3,oneof" json:"slots,omitempty"`
-	// The workflows that a durable function may start as child runs. Since format 5.
+	// The workflows that a durable function may start as child runs.
 	Children []string `protobuf:"bytes,7,rep,name=children,proto3" json:"children,omitempty"`
-	// What to do if the worker is lost, or gives the task back. With `fail`, the task is executed at most once: `retry` applies only to failures that report that nothing was done. Default: retry. Since format 6.
+	// What to do if the worker is lost, or gives the task back. With `fail`, the task is executed at most once: `retry` applies only to failures that report that nothing was done. Default: retry.
 	OnCrash OnCrash `protobuf:"varint,8,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
-	// How long an attempt may take to stop after a cancellation or a timeout, at most 1h. Default: the setting `cancel_grace`, which after a timeout only commands and containers get. Since format 6.
+	// How long an attempt may take to stop after a cancellation or a timeout, at most 1h. Default: the setting `cancel_grace`, which after a timeout only commands and containers get.
 	CancelGrace   *durationpb.Duration `protobuf:"bytes,20,opt,name=cancel_grace,json=cancelGrace,proto3" json:"cancel_grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2894,17 +2894,17 @@ type HttpStep struct {
 	AllowPrivate bool `protobuf:"varint,7,opt,name=allow_private,json=allowPrivate,proto3" json:"allow_private,omitempty"`
 	// What to do if a node stops during the request, so that the answer is unknown. Default: retry.
 	OnCrash OnCrash `protobuf:"varint,8,opt,name=on_crash,json=onCrash,proto3,enum=quorus.v1.OnCrash" json:"on_crash,omitempty"`
-	// A mapping of parameters that are added to the query of `url`, secrets included. A list repeats its name, and null is left out. Since format 4.
+	// A mapping of parameters that are added to the query of `url`, secrets included. A list repeats its name, and null is left out.
 	Query *Template `protobuf:"bytes,9,opt,name=query,proto3" json:"query,omitempty"`
-	// A mapping like `query`. It is sent as a form (`application/x-www-form-urlencoded`) in place of `body`. Since format 4.
+	// A mapping like `query`. It is sent as a form (`application/x-www-form-urlencoded`) in place of `body`.
 	Form *Template `protobuf:"bytes,10,opt,name=form,proto3" json:"form,omitempty"`
-	// How the body of the answer is read: a charset such as `windows-1252`, `base64` for its bytes, or `json` whatever its `Content-Type` says (from format 6 on). Default: as the answer says. Since format 4.
+	// How the body of the answer is read: a charset such as `windows-1252`, `base64` for its bytes, or `json` whatever its `Content-Type` says. Default: as the answer says.
 	AnswerEncoding string `protobuf:"bytes,11,opt,name=answer_encoding,json=answerEncoding,proto3" json:"answer_encoding,omitempty"`
-	// True if the output also has the headers of the answer that carry credentials, such as `set-cookie`. Everybody who may read the run sees them. Since format 4.
+	// True if the output also has the headers of the answer that carry credentials, such as `set-cookie`. Everybody who may read the run sees them.
 	KeepCredentials bool `protobuf:"varint,12,opt,name=keep_credentials,json=keepCredentials,proto3" json:"keep_credentials,omitempty"`
-	// How the request proves who sends it. Since format 5.
+	// How the request proves who sends it.
 	Auth *HttpAuth `protobuf:"bytes,13,opt,name=auth,proto3" json:"auth,omitempty"`
-	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Since format 6.
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`.
 	Selectors     map[string]string `protobuf:"bytes,14,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3212,13 +3212,13 @@ type ClientCredentials struct {
 	Parameters map[string]string `protobuf:"bytes,5,rep,name=parameters,proto3" json:"parameters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// True to send id and secret as fields of the request. Default: as Basic authentication.
 	CredentialsInBody bool `protobuf:"varint,6,opt,name=credentials_in_body,json=credentialsInBody,proto3" json:"credentials_in_body,omitempty"`
-	// An RSA key in PEM. The client then logs in with a signed assertion (`private_key_jwt`). Since format 6.
+	// An RSA key in PEM. The client then logs in with a signed assertion (`private_key_jwt`).
 	PrivateKey string `protobuf:"bytes,7,opt,name=private_key,json=privateKey,proto3" json:"private_key,omitempty"`
-	// The certificate of `private_key` in PEM, for servers that find the key by its thumbprint, such as Entra. Since format 6.
+	// The certificate of `private_key` in PEM, for servers that find the key by its thumbprint, such as Entra.
 	Certificate string `protobuf:"bytes,8,opt,name=certificate,proto3" json:"certificate,omitempty"`
-	// The id of `private_key` at the server (`kid`). Since format 6.
+	// The id of `private_key` at the server (`kid`).
 	KeyId string `protobuf:"bytes,9,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
-	// The audience of the assertion. Default: `token_url`. Some servers need the address of their issuer. Since format 6.
+	// The audience of the assertion. Default: `token_url`. Some servers need the address of their issuer.
 	AssertionAudience string `protobuf:"bytes,10,opt,name=assertion_audience,json=assertionAudience,proto3" json:"assertion_audience,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -3337,7 +3337,7 @@ type AwsAuth struct {
 	SecretKey string `protobuf:"bytes,4,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
 	// The session token of temporary credentials.
 	SessionToken string `protobuf:"bytes,5,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	// A role whose temporary credentials sign the request. Since format 6.
+	// A role whose temporary credentials sign the request.
 	AssumeRole    *AwsRole `protobuf:"bytes,6,opt,name=assume_role,json=assumeRole,proto3" json:"assume_role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3570,7 +3570,7 @@ type ApprovalStep struct {
 	Required uint32 `protobuf:"varint,2,opt,name=required,proto3" json:"required,omitempty"`
 	// True if the person who started the run can't approve. For a child run, this is the starter of the first parent.
 	ExcludeStarter bool `protobuf:"varint,3,opt,name=exclude_starter,json=excludeStarter,proto3" json:"exclude_starter,omitempty"`
-	// JSON Schema of the values that the first approver gives: an object with `properties`. The output has them in `values`. Since format 6.
+	// JSON Schema of the values that the first approver gives: an object with `properties`. The output has them in `values`.
 	InputSchema   *JsonValue `protobuf:"bytes,4,opt,name=input_schema,json=inputSchema,proto3" json:"input_schema,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3656,7 +3656,7 @@ type GateStep struct {
 	HoldFor *durationpb.Duration `protobuf:"bytes,7,opt,name=hold_for,json=holdFor,proto3" json:"hold_for,omitempty"`
 	// What to do if a query returns no data. Default: wait.
 	NoData NoData `protobuf:"varint,8,opt,name=no_data,json=noData,proto3,enum=quorus.v1.NoData" json:"no_data,omitempty"`
-	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Not for a guard. Since format 6.
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Not for a guard.
 	Selectors     map[string]string `protobuf:"bytes,9,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4026,9 +4026,9 @@ type GroupStep struct {
 	Output *Template `protobuf:"bytes,2,opt,name=output,proto3" json:"output,omitempty"`
 	// A condition that must hold while the steps run.
 	Guard *Guard `protobuf:"bytes,3,opt,name=guard,proto3" json:"guard,omitempty"`
-	// True if the first of the steps that succeeds wins. The others are cancelled, and their work is compensated. The default output is `{winner, output}`. Since format 5.
+	// True if the first of the steps that succeeds wins. The others are cancelled, and their work is compensated. The default output is `{winner, output}`.
 	Race bool `protobuf:"varint,4,opt,name=race,proto3" json:"race,omitempty"`
-	// True if the steps inside wait for each other in their order, false if only `needs` makes them wait. Default: as around the group. Since format 6.
+	// True if the steps inside wait for each other in their order, false if only `needs` makes them wait. Default: as around the group.
 	Sequential    *bool `protobuf:"varint,5,opt,name=sequential,proto3,oneof" json:"sequential,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4177,7 +4177,7 @@ type ForEachStep struct {
 	// How many items are compensated at a time. Default: 1.
 	CompensateParallel uint32 `protobuf:"varint,9,opt,name=compensate_parallel,json=compensateParallel,proto3" json:"compensate_parallel,omitempty"`
 	// The name that people see for an item, a text with `${...}` over `item`, `index` and `constants`. Default: the item if it is a number or a short text, or else its `name`,
-	// `host`, `hostname`, `id` or `title`. Since format 4.
+	// `host`, `hostname`, `id` or `title`.
 	ItemName      string `protobuf:"bytes,10,opt,name=item_name,json=itemName,proto3" json:"item_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4296,9 +4296,9 @@ type RepeatStep struct {
 	MaxIterations uint32 `protobuf:"varint,4,opt,name=max_iterations,json=maxIterations,proto3" json:"max_iterations,omitempty"`
 	// The output. It can read the steps of the last iteration. Default: `{iterations}`, and with `next` also `carried`.
 	Output *Template `protobuf:"bytes,5,opt,name=output,proto3" json:"output,omitempty"`
-	// The value that the first iteration reads as `carried`. Only with `next`. Default: null. Since format 5.
+	// The value that the first iteration reads as `carried`. Only with `next`. Default: null.
 	Initial *Template `protobuf:"bytes,6,opt,name=initial,proto3" json:"initial,omitempty"`
-	// Computes `carried` anew at the end of each iteration, for `until`, `output` and the next iteration. It can read the steps inside. Since format 5.
+	// Computes `carried` anew at the end of each iteration, for `until`, `output` and the next iteration. It can read the steps inside.
 	Next          *Template `protobuf:"bytes,7,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4396,7 +4396,7 @@ type WorkflowStep struct {
 	OnParentClose OnParentClose `protobuf:"varint,4,opt,name=on_parent_close,json=onParentClose,proto3,enum=quorus.v1.OnParentClose" json:"on_parent_close,omitempty"`
 	// The output of the step. `self.output` is the output of the child. Default: the output of the child.
 	Output *Template `protobuf:"bytes,5,opt,name=output,proto3" json:"output,omitempty"`
-	// How many runs may be above the child run: its parent, the parent of that, and so on. If there would be more, the step fails. Default: 1000. Since format 4.
+	// How many runs may be above the child run: its parent, the parent of that, and so on. If there would be more, the step fails. Default: 1000.
 	MaxDepth      uint32 `protobuf:"varint,6,opt,name=max_depth,json=maxDepth,proto3" json:"max_depth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4489,7 +4489,7 @@ type EmitStep struct {
 	Sinks []*EmitSink `protobuf:"bytes,5,rep,name=sinks,proto3" json:"sinks,omitempty"`
 	// The run that gets the event's data as a signal.
 	Signal *SignalTarget `protobuf:"bytes,6,opt,name=signal,proto3" json:"signal,omitempty"`
-	// Labels that the executing node must have, such as its `region`. The values may have `${...}`. Since format 6.
+	// Labels that the executing node must have, such as its `region`. The values may have `${...}`.
 	Selectors     map[string]string `protobuf:"bytes,7,rep,name=selectors,proto3" json:"selectors,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5056,11 +5056,11 @@ type ApplyWorkflowRequest struct {
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The caller.
 	Principal *Principal `protobuf:"bytes,4,opt,name=principal,proto3" json:"principal,omitempty"`
-	// The namespace of a definition that names none. Default: "default". Nodes of 0.3.0 ignore it.
+	// The namespace of a definition that names none. Default: "default".
 	Namespace string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// If an earlier version has this definition, the answer is that version, and nothing changes. So older callers don't revert a deploy. Nodes before 0.5.0 ignore it.
+	// If an earlier version has this definition, the answer is that version, and nothing changes. So older callers don't revert a deploy.
 	ReuseVersion bool `protobuf:"varint,6,opt,name=reuse_version,json=reuseVersion,proto3" json:"reuse_version,omitempty"`
-	// A new version is only for starts that name it: the definition that was the latest becomes the latest again. Nodes before 0.5.0 ignore it.
+	// A new version is only for starts that name it: the definition that was the latest becomes the latest again.
 	KeepLatest    bool `protobuf:"varint,7,opt,name=keep_latest,json=keepLatest,proto3" json:"keep_latest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5855,7 +5855,7 @@ type PlanWorkflowRequest struct {
 	Definition isPlanWorkflowRequest_Definition `protobuf_oneof:"definition"`
 	// Refused if it does not fit the workflow's `input_schema`. Not looked at if it is not set.
 	Input *Payload `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
-	// The namespace of a definition that names none. Default: "default". Nodes of 0.3.0 ignore it.
+	// The namespace of a definition that names none. Default: "default".
 	Namespace     string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
