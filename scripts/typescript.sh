@@ -58,7 +58,12 @@ lint)
 test)
     install
     shift
+    slow=(test/{deploy,manual,property}.test.js)
     files=(test/*.test.js build/examples/*.test.mjs)
+    case ${QUORUS_TIER:-} in
+    first) mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vxFf <(printf '%s\n' "${slow[@]}")) ;;
+    rest) files=("${slow[@]}") ;;
+    esac
     patterns=()
     if (($#)); then
         # Files without such a test would start their clusters for nothing.

@@ -3,6 +3,8 @@
 import json
 import shlex
 
+import pytest
+
 from harness import PROGRAMS, run
 
 # The system recognises a repetition of `keyed`, but not one of `blind`. An undo removes all effects of its step.
@@ -10,6 +12,7 @@ OBSERVE = """awk '$1 == "undo" { delete count[$2]; next } { count[$1] = $1 == "b
 END { for (name in count) print name, count[name] }' notes | sort"""
 
 
+@pytest.mark.slow
 def test_a_drill_finds_the_mistakes_in_the_steps_of_a_function(library, tmp_path):
     calls = [
         {"step": "keyed", "add_undo": True},

@@ -11,6 +11,8 @@ from player import Function
 
 from harness import checked, until
 
+pytestmark = pytest.mark.slow
+
 
 def start(suite, queue, calls):
     return suite.task("durable", queue, calls=calls)

@@ -11,6 +11,8 @@ import pytest
 
 from harness import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def late_tasks(suite):

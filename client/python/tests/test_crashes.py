@@ -277,6 +277,7 @@ class Deploy(Execution):
 
 @pytest.mark.parametrize("how", ["patched", "renamed"])
 @pytest.mark.parametrize("seed", [0, 1, 2, 4])
+@pytest.mark.slow
 def test_code_may_change_at_any_point_and_a_replay_says_whether_it_fits(seed, how):
     rng = random.Random(seed)
     nodes = program(rng, itertools.count(1), 1) + program(rng, itertools.count(50), 1)
@@ -300,6 +301,7 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize(("right", "wrong"), MISTAKES.values(), ids=MISTAKES)
+@pytest.mark.slow
 def test_the_crashes_find_a_planted_mistake(monkeypatch, right, wrong):
     source = inspect.getsource(rules.Rules)
     assert source.count(right) == 1, "the rules have changed: plant this mistake in the new code"

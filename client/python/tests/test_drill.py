@@ -7,7 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from support import PATIENCE
+
+pytestmark = pytest.mark.slow
 
 WORKER = """
 import asyncio, time, quorus

@@ -60,6 +60,7 @@ def samples(tmp_path_factory):
     return folder
 
 
+@pytest.mark.slow
 def test_the_samples_of_the_manual_run(python, samples, quorus_cluster, client):
     variables = {"QUORUS_ENDPOINTS": quorus_cluster.endpoints[0], "PYTHONPATH": ""}
     with running(python, "payments.py", cwd=samples, **variables) as worker:
@@ -80,6 +81,7 @@ def test_the_samples_of_the_manual_run(python, samples, quorus_cluster, client):
         assert worker.wait(PATIENCE) == 0
 
 
+@pytest.mark.slow
 def test_the_fixtures_come_with_the_package(python, samples):
     assert "2 passed" in run(python, "-m", "pytest", cwd=samples, QUORUS_ENDPOINTS="not used", QUORUS_KEY="not used")
 
@@ -93,6 +95,7 @@ def test_the_template_of_the_manual_is_valid(samples, client):
     assert not client.apply(runpy.run_path(str(samples / "audit.py"))["audit"]).warnings
 
 
+@pytest.mark.slow
 def test_the_samples_pass_strict_type_checks_and_mistakes_do_not(python, samples):
     # With --strict, a comment that ignores no error is an error itself.
     (samples / "mistakes.py").write_text(
@@ -105,6 +108,7 @@ def test_the_samples_pass_strict_type_checks_and_mistakes_do_not(python, samples
     run(sys.executable, "-m", "mypy", "--strict", "--python-executable", python, ".", cwd=samples)
 
 
+@pytest.mark.slow
 def test_it_installs_from_a_git_url(samples, quorus_cluster, tmp_path):
     repository = tmp_path / "repository"
     shutil.copytree(LIBRARY, repository / "client/python", ignore=shutil.ignore_patterns(".venv"))
