@@ -103,6 +103,7 @@ async fn a_new_folder_gets_the_cluster_as_it_was_at_the_mark() {
         let identity = Identity::stored(&*disk).unwrap().unwrap();
         assert_eq!(identity.cluster_id.as_ref(), Some(&cluster.cluster_id));
         assert!(cluster.cluster_id != "old" && cluster.era == 1 && cluster.held.is_some(), "{cluster:?}");
+        assert_eq!((cluster.format, cluster.restores), (Format::OLDEST_SERVED, 1), "the old format would not count the restore");
         assert_eq!(system.backup(), None, "the archive belongs to the old cluster");
         let store = ShardStore::new(disk.clone(), 1);
         assert_eq!(["first", "second"].map(|run| store.current_uid("default", run).unwrap().is_some()), runs);

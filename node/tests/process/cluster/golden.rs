@@ -148,7 +148,14 @@ async fn is_restored(archive: &str, ends: &[&str]) {
     assert!(ask(&cluster, "runs history timer").unwrap().to_string().contains("after the copy"));
     ask(&cluster, "workflows get after-the-copy").unwrap();
     ask(&cluster, "restore release").unwrap();
-    to_their_ends(&mut cluster, &[1], &clock, ends).await;
+    if ends.contains(&ENDS_SINCE_6) {
+        // After a restore, a step with `on_crash: fail` waits for a person.
+        runs::until_step(&cluster.client(), "once", "pay", v1::StepStatus::Awaiting).await;
+        ask(&cluster, "runs cancel once").unwrap();
+    }
+    let _worker = let_runs_go_on(&mut cluster, &[1], &clock, ends).await;
+    let expected = sorted(ends).replace("once once: succeeded \"QuorusInterrupted\"", "once once: cancelled null");
+    until_ended_as(&cluster, &expected).await;
 }
 
 /// Opens an archive, compares all answers with the recorded ones, and executes the runs.
@@ -157,11 +164,13 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     let said = answers(&folder.path().join("said"));
     let mut cluster = Cluster::start_in(folder, 3, &[clock.setting(), ("QUORUS_LEASE", "10m")]).await;
     until_said(&cluster, said);
-    to_their_ends(&mut cluster, &[1, 2, 3], &clock, ends).await;
+    let _worker = let_runs_go_on(&mut cluster, &[1, 2, 3], &clock, ends).await;
+    until_ended_as(&cluster, &sorted(ends)).await;
     cluster
 }
 
-async fn to_their_ends(cluster: &mut Cluster, nodes: &[u64], clock: &Clock, ends: &[&str]) {
+/// Gives the open runs what they wait for: events, the commands of people, time, and a worker.
+async fn let_runs_go_on(cluster: &mut Cluster, nodes: &[u64], clock: &Clock, ends: &[&str]) -> Worker {
     old_runs_are_found(cluster);
 
     // Requests and events that the older release received are recognised as duplicates.
@@ -195,13 +204,17 @@ async fn to_their_ends(cluster: &mut Cluster, nodes: &[u64], clock: &Clock, ends
     cluster.set("QUORUS_LEASE", LEASE);
     nodes.iter().for_each(|node| cluster.restart(*node));
     cluster.ready().await;
-    let _worker = Worker::start(cluster);
+    let worker = Worker::start(cluster);
     for repair in REPAIRS {
         ask(cluster, repair).unwrap();
     }
-    let mut ends: Vec<_> = ends.iter().flat_map(|ends| ends.lines()).collect();
-    ends.sort_unstable();
-    until_ended_as(cluster, &(ends.join("\n") + "\n")).await;
+    worker
+}
+
+fn sorted(ends: &[&str]) -> String {
+    let mut lines: Vec<_> = ends.iter().flat_map(|ends| ends.lines()).collect();
+    lines.sort_unstable();
+    lines.join("\n") + "\n"
 }
 
 fn old_runs_are_found(cluster: &Cluster) {

@@ -8,10 +8,10 @@ use std::{
 use super::Cluster;
 
 impl Cluster {
-    /// Deletes the data folder and the log of a node that is down.
+    /// Deletes the data folder of a node that is down, and empties its log.
     pub fn wipe(&mut self, id: u64) {
         std::fs::remove_dir_all(self.data(id)).unwrap();
-        std::fs::remove_file(self.nodes.log_of(id)).unwrap();
+        std::fs::write(self.nodes.log_of(id), "").unwrap();
     }
 
     /// Copies the database of a node that is down into a new data folder.
