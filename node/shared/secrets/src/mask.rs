@@ -103,13 +103,12 @@ impl Mask {
 
     /// Masks data of any kind.
     pub fn bytes<'a>(&self, data: &'a [u8]) -> Cow<'a, [u8]> {
-        let mut masked = Cow::Borrowed(data);
-        for needle in self.needles.iter().map(String::as_bytes) {
-            if let Some(replaced) = replaced(&masked, needle) {
-                masked = Cow::Owned(replaced);
-            }
-        }
-        masked
+        without(data, self.needles.iter())
+    }
+
+    /// Masks the values that can't be found any more once the data has been decoded in another charset than UTF-8.
+    pub(crate) fn before_decoding<'a>(&self, data: &'a [u8]) -> Cow<'a, [u8]> {
+        without(data, self.needles.iter().filter(|needle| !needle.is_ascii()))
     }
 
     /// Masks JSON, which stays valid.
@@ -140,6 +139,10 @@ impl Mask {
             Value::Bool(_) | Value::Null => value,
         }
     }
+}
+
+fn without<'a, 'n>(data: &'a [u8], needles: impl Iterator<Item = &'n String>) -> Cow<'a, [u8]> {
+    needles.fold(Cow::Borrowed(data), |masked, needle| replaced(&masked, needle.as_bytes()).map_or(masked, Cow::Owned))
 }
 
 fn find(data: &[u8], needle: &[u8]) -> Option<usize> {
@@ -219,7 +222,15 @@ fn forms(text: &str) -> Vec<String> {
         forms.push(encoded);
     }
     forms.extend(base64(text));
+    let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| utf_16(text, order));
+    forms.extend(wide.into_iter().filter(|form| form.chars().count() >= CHARS_MIN));
     forms
+}
+
+/// What remains of a value in UTF-16 when it is read as UTF-8. A command prints that if it shows a secret's file.
+fn utf_16(text: &str, order: fn(u16) -> [u8; 2]) -> String {
+    let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+    String::from_utf8_lossy(&bytes).trim_matches('\0').to_owned()
 }
 
 /// Replaces the selected characters in a JSON text by their numeric escapes.
@@ -274,6 +285,17 @@ mod tests {
         for form in ["pa ss/word\"1", "pa ss/word\\\"1", "pa%20ss%2Fword%221", &base64] {
             let masked = mask.text(form);
             assert!(masked.contains(MASK) && !masked.contains("word"), "{form} -> {masked}");
+        }
+    }
+
+    #[test]
+    fn a_value_goes_if_its_file_in_utf_16_is_printed() {
+        for value in ["tok-SECRET", "pässwort-SECRET"] {
+            for order in [u16::to_le_bytes, u16::to_be_bytes] {
+                let file: Vec<u8> = format!("\u{feff}{value}\r\n").encode_utf16().flat_map(order).collect();
+                let masked = mask(&[value]).text(&String::from_utf8_lossy(&file)).replace(['\0', '\u{fffd}'], "");
+                assert_eq!(masked, "***\r\n");
+            }
         }
     }
 

@@ -79,6 +79,11 @@ impl Resolved {
         self.mask.cut_text(text, cut)
     }
 
+    /// Masks the values that are not ASCII. If the bytes are then decoded in a wrong charset, these would be garbled, but readable.
+    pub fn mask_before_decoding<'a>(&self, data: &'a [u8]) -> Cow<'a, [u8]> {
+        self.mask.before_decoding(data)
+    }
+
     /// Masks all values in a payload.
     pub fn mask_payload(&self, payload: Payload) -> Payload {
         if self.is_empty() {

@@ -3,8 +3,11 @@
 //!
 //! Invariant: no byte is replaced. A body that can't be read is an error with the reason.
 
+use std::borrow::Cow;
+
 use data_encoding::BASE64;
 use quorus_node_base::net::charset::{self, Charset};
+use quorus_secrets::Resolved;
 use reqwest::header::{CONTENT_TYPE, SET_COOKIE};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -83,6 +86,16 @@ impl Answer {
             self.headers.get_all(name).iter().map(charset::header).collect::<Vec<_>>().join(separator)
         };
         self.headers.keys().map(|name| (name.to_string(), joined(name).into())).collect()
+    }
+
+    /// The answer without the secrets that a wrong charset would hide from the masking of the step's result.
+    pub(super) fn masked(mut self, secrets: &Resolved) -> Self {
+        if let Ok(body) = &mut self.body
+            && let Cow::Owned(masked) = secrets.mask_before_decoding(body)
+        {
+            *body = masked.into();
+        }
+        self
     }
 
     /// The unpacked bytes of the body. The error continues a sentence that begins with "the body".
@@ -209,6 +222,17 @@ mod tests {
             let failure = step(&stub, as_json(), (status, "content-type: text/html", b"<p>")).failure().await;
             assert_eq!((failure.r#type.as_str(), failure.message.contains("is not JSON")), (kind, true), "{failure:?}");
             assert_eq!(serde_json::from_slice::<Value>(&failure.details.unwrap().data).unwrap()["body"], "<p>");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_secret_is_masked_in_an_answer_that_names_a_wrong_charset() {
+        let stub = Stub::start().await;
+        for charset in ["utf-8", "iso-8859-1", "koi8-r", "gbk"] {
+            let header = format!("content-type: application/json; charset={charset}");
+            let mut bench = step(&stub, json!({}), (200, &header, r#"["pässwort-1"]"#.as_bytes()));
+            bench.task.secrets = vec!["umlaut".to_owned()];
+            assert_eq!(bench.output().await["body"], json!(["***"]), "{charset}");
         }
     }
 

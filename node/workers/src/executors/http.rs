@@ -145,7 +145,7 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
         return cancelled(false);
     }
     match answer {
-        Ok(answer) => verdict(&request, &asked, &answer, attempt),
+        Ok(answer) => verdict(&request, &asked, &answer.masked(&attempt.secrets), attempt),
         Err(NoAnswer::NoCredentials(fault)) => fault.ending(),
         Err(NoAnswer::Call(error)) => match (&error, attempt.timeout()) {
             (CallError::TooLarge { .. }, _) => {
@@ -257,7 +257,7 @@ fn verdict(request: &HttpRequest, asked: &str, answer: &Answer, attempt: &Attemp
     let expected = expected && aws_error.is_none();
     let (body, as_json) = (answer.read_body(request.answer_encoding), matches!(request.answer_encoding, Reading::Json));
     let unread = body.as_ref().err().map(|why| {
-        let remedy = if answer.body.is_ok() && !as_json { " (set `answer_encoding` to its charset, or to `base64`)" } else { "" };
+        let remedy = if answer.body.is_ok() && !as_json { " (set `answer_encoding` to a charset that fits, or to `base64`)" } else { "" };
         format!("; the body {why}{remedy}")
     });
     let body = body.or_else(|why| if as_json { answer.read_body(Reading::Announced) } else { Err(why) });

@@ -213,6 +213,7 @@ impl Bench {
         let signalled = Arc::<Signalled>::default();
         let allowed_addresses = AllowedAddresses::new(vec!["127.0.0.0/8".parse().unwrap()]);
         let secrets = Secrets::from_environment().with_value("token", "s3cr3t-value").with_value("odd", "a&b +~*\"");
+        let secrets = secrets.with_value("umlaut", "pässwort-1");
         let services = Arc::new(Services::new(allowed_addresses, secrets, signalled.clone(), None));
         let task = v1::Task {
             lease: "lease".into(),
