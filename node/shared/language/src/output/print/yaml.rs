@@ -1,12 +1,12 @@
 //! Prints a JSON value as YAML in block style. Short lists of simple values are printed on one
 //! line.
 //!
-//! A text is left unquoted only if it certainly reads back as the same text. All others are quoted
-//! as in JSON, which is valid YAML.
+//! A text is left unquoted only if it certainly reads back as the same text, also in YAML 1.1.
+//! All others are quoted as in JSON, which is valid YAML.
 
 use std::fmt::Write as _;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use crate::document::{node::Literal, scalar};
 
@@ -94,8 +94,18 @@ fn leaf(value: &Value) -> String {
         Value::String(string) => scalar_text(string),
         Value::Array(items) => one_line(items).unwrap_or_else(|| "[]".into()),
         Value::Object(_) => "{}".into(),
+        Value::Number(number) => number_text(number),
         _ => value.to_string(),
     }
+}
+
+/// YAML 1.1 reads `1e20` as a text. It needs a point, and a sign before the exponent.
+fn number_text(number: &Number) -> String {
+    let text = number.to_string();
+    let Some((digits, exponent)) = text.split_once('e') else { return text };
+    let point = if digits.contains('.') { "" } else { ".0" };
+    let sign = if exponent.starts_with(['+', '-']) { "" } else { "+" };
+    format!("{digits}{point}e{sign}{exponent}")
 }
 
 fn one_line(items: &[Value]) -> Option<String> {
@@ -150,6 +160,15 @@ fn is_plain(string: &str) -> bool {
         && scalar::resolve(string) == Literal::Text
         // Quote words that older YAML parsers read as booleans, although this one does not.
         && !matches!(string.to_lowercase().as_str(), "y" | "n" | "yes" | "no" | "on" | "off")
+        && !is_number_or_date_in_yaml_1_1(string)
+}
+
+/// True for texts such as `0755`, `1_000`, `0b1` and `2027-01-10`.
+fn is_number_or_date_in_yaml_1_1(string: &str) -> bool {
+    let is_numeric = string.starts_with(|c: char| c.is_ascii_digit() || c == '.')
+        && string.matches('.').count() <= 1
+        && string.chars().all(|c| c.is_ascii_digit() || "_.+-eE".contains(c));
+    (is_numeric && string != ".") || string.starts_with("0b") || string.starts_with("0x")
 }
 
 fn quoted(string: &str) -> String {
@@ -176,4 +195,20 @@ fn quoted(string: &str) -> String {
 
 fn printable(c: char) -> bool {
     matches!(c, ' '..='~') || (c.is_alphanumeric() && !c.is_control())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn readers_of_yaml_1_1_get_the_same_values() {
+        for text in ["0755", "1_000", "0b1", "0x_f", "2027-01-10", "1_0.5", "1_0.e+3", "no"] {
+            assert_eq!(print(&json!({text: text})), format!("\"{text}\": \"{text}\"\n"));
+        }
+        assert_eq!(print(&json!({"a": [1e20, 1e-7, -1.5e300, 0.5, 7]})), "a: [1.0e+20, 1.0e-7, -1.5e+300, 0.5, 7]\n");
+        assert_eq!(print(&json!({"a": ["30s", "1.2.3", "10.0.0.1"]})), "a: [30s, 1.2.3, 10.0.0.1]\n");
+    }
 }
