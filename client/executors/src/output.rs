@@ -163,6 +163,8 @@ fn fit(capture: &mut Capture, room: usize, cut_bytes: usize) {
 
 /// Parses stdout as JSON. `None` if it is not a JSON value.
 fn json_value(context: &TaskContext, stdout: &str) -> Option<Value> {
+    // `cat` passes on the byte-order mark of a file.
+    let stdout = stdout.trim_start_matches('\u{feff}');
     match quorus_rules::check_payload(stdout.as_bytes(), "") {
         Ok(()) => serde_json::from_str(stdout).ok(),
         // As numbers, these integers would be rounded.

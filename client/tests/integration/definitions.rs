@@ -102,7 +102,7 @@ fn files_mean_the_same_however_they_were_saved() {
     .unwrap();
     let (code, _, stderr) = quorus(&["validate", "-f", &path("old.yaml")], &node.endpoint);
     assert_eq!(code, 1);
-    assert!(stderr.contains("0xFC in line 4") && stderr.contains("hint: save it as UTF-8"), "{stderr}");
+    assert!(stderr.contains("is not text in UTF-8 (line 4); save it as UTF-8"), "{stderr}");
     for (text, remedy) in
         [(format!("```yaml\n{test}```\n"), "they are Markdown"), (test.replacen(": ", ":\u{a0}", 1), "U+00A0"), (String::new(), "empty")]
     {

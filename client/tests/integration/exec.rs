@@ -276,6 +276,12 @@ async fn what_is_replaced_or_not_stored_is_told_in_the_log() {
 }
 
 #[tokio::test]
+async fn json_on_stdout_may_begin_with_a_byte_order_mark() {
+    let output = succeeds(json!({"command": r"printf '\357\273\277[1]\r\n'"})).await;
+    assert_eq!(output["json"], json!([1]));
+}
+
+#[tokio::test]
 async fn stdin_takes_any_value() {
     for (value, read) in [(json!({"a": [1, "b"]}), r#"{"a":[1,"b"]}"#), (json!(7), "7"), (json!("\"a\""), "\"a\""), (json!(null), "")] {
         assert_eq!(succeeds(json!({"command": ["cat"], "stdin": value})).await["stdout"], read);

@@ -52,7 +52,7 @@ impl Post {
 
     /// A parameter in the URL's query.
     pub(crate) fn parameter(&self, name: &str) -> Option<String> {
-        form_field(&self.query, name)
+        String::from_utf8(form_field(&self.query, name)?).ok()
     }
 
     /// The headers that expressions can read. The lines of a repeated header are joined.
@@ -70,18 +70,16 @@ impl Post {
         // GitHub and other senders can put the document into the only field of a form. JSON never
         // begins like such a form.
         let form = std::str::from_utf8(&self.body).ok().filter(|body| body.starts_with("payload="));
-        let read = match form.and_then(|form| form_field(form, "payload")) {
-            Some(document) => charset::json("", document.as_bytes()),
-            None => charset::json(self.content_type(), &self.body),
-        };
+        let document = form.and_then(|form| form_field(form, "payload"));
+        let read = charset::json(self.content_type(), document.as_deref().unwrap_or(&self.body));
         read.map_err(|problem| format!("the body {problem}"))
     }
 }
 
-/// A field of a form or of a query, decoded.
-fn form_field(form: &str, name: &str) -> Option<String> {
+/// The bytes of a field of a form or of a query.
+fn form_field(form: &str, name: &str) -> Option<Vec<u8>> {
     let value = form.split('&').find_map(|field| field.split_once('=').filter(|(known, _)| *known == name).map(|(_, value)| value))?;
-    percent_decode_str(&value.replace('+', " ")).decode_utf8().ok().map(std::borrow::Cow::into_owned)
+    Some(percent_decode_str(&value.replace('+', " ")).collect())
 }
 
 #[cfg(test)]
@@ -97,6 +95,9 @@ mod tests {
         assert_eq!(read("payload=%7B%22ref%22%3A+%22main%22%2C%22by%22%3A%22%C3%BC%22%7D"), Ok(json!({"ref": "main", "by": "ü"})));
         // `curl -d` sends this content type unless it gets another one.
         assert_eq!(read(r#"{"ref": "a&payload={}"}"#), Ok(json!({"ref": "a&payload={}"})));
+        assert!(read("payload=%22%FC%22").unwrap_err().starts_with("the body is not text in UTF-8"));
+        let latin = (kind.0.clone(), format!("{}; charset=iso-8859-1", kind.1));
+        assert_eq!(Post::new([latin], "payload=%22%FC%22").json(), Ok(json!("ü")));
         assert!(read("ref=main").unwrap_err().starts_with("the body is not JSON"));
     }
 

@@ -15,6 +15,10 @@ pub struct Charset(&'static Encoding);
 impl Charset {
     /// The charset with this name in the Encoding Standard of the WHATWG.
     pub fn named(name: &str) -> Option<Self> {
+        // That standard reads ASCII as Windows-1252, which would turn each byte above 127 into some character.
+        if ["ascii", "us-ascii"].iter().any(|ascii| name.eq_ignore_ascii_case(ascii)) {
+            return Some(Self(encoding_rs::UTF_8));
+        }
         Encoding::for_label_no_replacement(name.as_bytes()).map(Self)
     }
 
@@ -129,7 +133,8 @@ mod tests {
 
     #[test]
     fn text_is_read_in_the_charset_that_it_names() {
-        let table: [(&str, &[u8], &str); 9] = [
+        let table: [(&str, &[u8], &str); 10] = [
+            ("text/plain; charset=US-ASCII", "ü".as_bytes(), "ü"),
             ("text/plain; charset=iso-8859-1", b"\xfc", "ü"),
             ("text/plain; charset=iso-8859-1", b"\xc3\xa9", "Ã©"),
             ("text/plain;format=flowed;charset=Shift_JIS", b"\x82\xa0", "あ"),
@@ -149,7 +154,8 @@ mod tests {
     fn only_text_is_text() {
         assert_eq!(text("image/png", b"\xff\xfea\0"), Ok(None));
         assert_eq!(text("image/png; charset=utf-8", b"\x89PNG"), Ok(None));
-        let table: [(&str, &[u8], &str); 7] = [
+        let table: [(&str, &[u8], &str); 8] = [
+            ("text/plain; charset=us-ascii", b"\xfc", "is not text in UTF-8"),
             ("text/plain", b"\xfc", "is not text in UTF-8"),
             ("text/html", b"<meta charset=windows-1252>\xfc", "is not text in UTF-8"),
             ("text/plain; charset=shift_jis", b"\x82", "is not text in Shift_JIS"),

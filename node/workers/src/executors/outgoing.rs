@@ -319,7 +319,11 @@ pub(super) fn url(text: &str) -> Result<Url, Fault> {
 /// Parses a header from a workflow.
 pub(super) fn header(name: &str, value: &str, confidential: bool) -> Result<(HeaderName, HeaderValue), Fault> {
     let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| Fault::invalid(format!("{name:?} is not a valid name of a header")))?;
-    let why = "has a line break or another control character; `trim()` removes the line break after the output of a command";
+    let why = if value.contains(char::is_control) {
+        "has a line break or another control character; `trim()` removes the line break after the output of a command"
+    } else {
+        "has a character that is not ASCII; encode the value as the service expects, for example in base64"
+    };
     let mut value = HeaderValue::from_str(value).map_err(|_| Fault::invalid(format!("the value of the header `{name}` {why}")))?;
     value.set_sensitive(confidential);
     Ok((name, value))
