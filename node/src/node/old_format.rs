@@ -24,7 +24,7 @@ impl Node {
                 tracing::warn!("waits for {reason}");
                 mentioned = Instant::now();
             }
-            self.ready.wait_for(reason);
+            self.ready.wait_for(format!("waits for {reason}"));
             // Nodes with an older program still serve, and their schedules and limits need the leader of group 0.
             self.context.balancer().give_all_away().await;
             tokio::time::sleep(LOOK_AGAIN).await;

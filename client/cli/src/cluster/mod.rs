@@ -137,7 +137,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let answer = client.finalize_format(v1::FinalizeFormatRequest { dry_run, without_nodes: without }).await?;
             let what = match (answer.changed, dry_run) {
                 (false, _) => "was active before",
-                (true, true) => "can be activated: every node reads it",
+                (true, true) => "can be activated",
                 (true, false) => "is active",
             };
             term::print_as(globals, || render::value(&answer), || format!("format {} {what}\n", answer.format))

@@ -2,7 +2,7 @@
 
 use quorus_proto::v1::{GetClusterStatusResponse, MoveReason, NodeState, ShardState, ShardStatus};
 
-use super::{moved_shards, shard_names};
+use super::{format_remedy, moved_shards, shard_names};
 
 /// Why work has stopped, and the way to recover.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,12 @@ pub fn work_stop(status: &GetClusterStatusResponse) -> Option<WorkStop> {
             "If their disks are destroyed, see `quorusd recover --help`".to_owned(),
         ];
         return Some(WorkStop { what, remedies });
+    }
+    if let Some(format) = status.format.as_ref().filter(|format| format.too_old) {
+        let what = format!("Node {} does no work, because its version does not serve in format {}", status.answered_by, format.active);
+        let remedy = format_remedy(format.obstacles.iter().map(|obstacle| !obstacle.version.is_empty()));
+        let remedies = [remedy, "If that does not help, `/readyz?verbose` of each node says what it waits for"];
+        return Some(WorkStop { what, remedies: remedies.map(str::to_owned).into() });
     }
     if status.held.is_some() {
         let remedy = "`quorus restore report` shows what is in doubt. Then `quorus restore release` lets runs continue";
@@ -117,6 +123,9 @@ mod tests {
         assert!(said(cluster([lost, led, led])).starts_with("Schedules and changes of definitions have stopped"));
         assert!(said(cluster([led, ShardState::NoLeader, led])).contains("An election"));
         let held = GetClusterStatusResponse { held: Some(Switched::default()), ..cluster([led; 3]) };
+        let format = Some(quorus_proto::v1::FormatStatus { active: 5, too_old: true, ..Default::default() });
+        let too_old = GetClusterStatusResponse { format, ..cluster([led, ShardState::NoLeader, led]) };
+        assert!(said(too_old).contains("does not serve in format 5"));
         assert!(said(held).contains("`quorus restore release`"));
         assert_eq!((said(cluster([led; 3])), lacking_replicas(&cluster([led; 3]))), (String::new(), Some("3 lack a replica".into())));
     }
