@@ -114,9 +114,9 @@ mod tests {
         let mut splitting = status(4, FOUR_GROUPS);
         splitting.shards[3].splitting = true;
         assert_eq!(lacks(&view(&splitting, 4)), ["group 3 is being split off"]);
-        let mut of_older_nodes = status(4, ONE_GROUP);
-        of_older_nodes.shards.iter_mut().for_each(|shard| shard.group = None);
-        assert_eq!(lacks(&view(&of_older_nodes, 4)), ["one node has 5 replicas, another one 0"]);
+        let mut uneven = status(4, FOUR_GROUPS);
+        uneven.shards.iter_mut().for_each(|shard| shard.replica_nodes = vec![1, 2, 3]);
+        assert_eq!(lacks(&view(&uneven, 4)), ["one node has 5 replicas, another one 0"]);
         let mut moving = status(3, ONE_GROUP);
         moving.moves.push(ReplicaMove { shard: 1, ..ReplicaMove::default() });
         assert_eq!(lacks(&view(&moving, 3)), ["moves left: 1, the next one of group 1"]);

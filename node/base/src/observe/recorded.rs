@@ -30,7 +30,7 @@ fn name<'a>(arguments: &'a str, names: &'a str) -> &'a str {
 fn recorded() -> BTreeSet<(String, &'static str)> {
     let names = fs::read_to_string(format!("{CRATE}/src/observe/names.rs")).unwrap();
     let mut found = BTreeSet::new();
-    for path in ["..", "../../raft/src"].iter().flat_map(|folder| sources(&Path::new(CRATE).join(folder))) {
+    for path in ["..", "../../raft/src", "../../raft/tasks"].iter().flat_map(|folder| sources(&Path::new(CRATE).join(folder))) {
         let text = fs::read_to_string(&path).unwrap_or_default();
         let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
         for kind in ["counter", "gauge", "histogram"] {
