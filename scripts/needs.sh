@@ -71,13 +71,13 @@ install_for_ci() {
     local packages=()
     has chromium chromedriver || packages+=(chromium chromium-driver)
     has_postgres || packages+=(postgresql)
+    has sqlite3 || packages+=(sqlite3)
     has curl || packages+=(curl)
     has git || packages+=(git)
     has shellcheck || packages+=(shellcheck)
     install_packages ${packages[@]+"${packages[@]}"}
     scripts/nextest.sh >/dev/null
     has actionlint || scripts/conda.sh actionlint actionlint actionlint >/dev/null
-    scripts/axe.sh
     scripts/python.sh install
     scripts/conformance.sh install
     scripts/go.sh find
@@ -90,7 +90,6 @@ install() {
     has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
     has podman runc busybox || packages+=(podman runc busybox-static)
     has git-lfs || packages+=(git-lfs)
-    has sqlite3 || packages+=(sqlite3)
     has_mariadb || packages+=(mariadb-server-core mariadb-client-core)
     has_nats || packages+=(nats-server)
     has_smtp || packages+=(python3-aiosmtpd)
@@ -98,6 +97,7 @@ install() {
     install_packages ${packages[@]+"${packages[@]}"}
     scripts/deny.sh --version >/dev/null
     scripts/oidc.sh
+    scripts/axe.sh
     scripts/mcp.sh
     scripts/chart.sh install
     has opa || scripts/opa.sh >/dev/null

@@ -24,6 +24,7 @@ export INSTA_UPDATE=no
 slice=(
     a_failed_run_shows_its_graph_its_cause_and_the_end_of_its_log_without_scrolling
     postgres_keeps_values_and_transactions_and_names_its_failures
+    an_open_run_executes_its_stored_copy
 )
 # `make test` does not compile these programs of tests.
 rest_programs='binary(=loads) | package(=quorus-kube)'

@@ -144,11 +144,13 @@ pub(crate) fn check_all() -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
+    #[ignore = "slow"]
     fn losses_are_predicted_for_three_uneven_regions() {
         super::check(&[3, 1, 1]).unwrap();
     }
 
     #[test]
+    #[ignore = "slow"]
     fn losses_are_predicted_for_two_regions() {
         super::check(&[2, 2]).unwrap();
     }

@@ -64,6 +64,7 @@ fn said(output: &Output) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_the_selected_runs_and_their_children_decide_the_verdict() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster =

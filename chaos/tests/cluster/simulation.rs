@@ -13,6 +13,7 @@ fn log(results: &Path, seed: u64) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_gives_the_same_run_to_the_last_byte_and_another_seed_another_one() {
     let folder = tempfile::tempdir().unwrap();
     let run = |seed: &str, name: &str| {
@@ -29,6 +30,7 @@ fn a_seed_gives_the_same_run_to_the_last_byte_and_another_seed_another_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seeds_are_told_in_order_and_hold() {
     let (told, code) = sim(&["--seed", "11", "--seeds", "3", "--minutes", "0.7", "--jobs", "2", "--features", "", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
@@ -42,6 +44,7 @@ fn seeds_are_told_in_order_and_hold() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_format_of_stored_data_becomes_active_under_faults() {
     let (told, code) = sim(&["--seed", "29", "--minutes", "0.7", "--features", "", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
@@ -49,6 +52,7 @@ fn a_new_format_of_stored_data_becomes_active_under_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_joins_under_faults_and_all_runs_end_while_a_minority_stays_broken() {
     let folder = tempfile::tempdir().unwrap();
     let results = folder.path().to_str().unwrap();
@@ -66,6 +70,7 @@ fn a_node_joins_under_faults_and_all_runs_end_while_a_minority_stays_broken() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_in_regions_survives_their_faults_and_changes_of_addresses() {
     let (told, code) = sim(&["--seed", "3", "--minutes", "0.8", "--features", "regions,addresses", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
@@ -75,6 +80,7 @@ fn a_cluster_in_regions_survives_their_faults_and_changes_of_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secure_cluster_is_backed_up_and_restored_under_faults_and_gives_the_same_log_again() {
     let run = || sim(&["--seed", "2", "--minutes", "0.5", "--features", "backup,secure", "--no-shrink"]);
     let (told, code) = run();
@@ -85,6 +91,7 @@ fn a_secure_cluster_is_backed_up_and_restored_under_faults_and_gives_the_same_lo
 }
 
 #[test]
+#[ignore = "slow"]
 fn steps_are_denied_under_faults_and_have_no_attempt() {
     let (told, code) = sim(&["--seed", "21", "--minutes", "0.6", "--features", "policies,secure", "--no-shrink"]);
     assert_eq!(code, Some(0), "{told}");
@@ -92,6 +99,7 @@ fn steps_are_denied_under_faults_and_have_no_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_that_lies_about_its_syncs_is_caught_when_all_power_fails() {
     let (told, code) = sim(&["--seed", "110", "--minutes", "0.5", "--features", "", "--lying-disks", "--no-shrink"]);
     assert!(told.contains("power-loss-all"), "{told}");

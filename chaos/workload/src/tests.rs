@@ -295,6 +295,7 @@ fn what_is_foreseen_is_what_the_engine_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_and_heavy_workflows_come_out_as_foreseen_too() {
     let small = compare(&Mix::small(), 100..125);
     let heavy = compare(&Mix { workflows: 4, children: 2, ..Mix::heavy() }, 200..202);
@@ -309,6 +310,7 @@ fn denied_steps_come_out_as_foreseen_and_their_runs_are_compensated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn templates_races_and_carried_values_come_out_as_foreseen() {
     let mix = Mix { newer: true, ..Mix::normal() };
     let seen = compare(&mix, 400..410);

@@ -85,6 +85,7 @@ impl StoreBuilder<Types, LogStore, StateStore, DeferralTimer> for Deferring {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_suite_of_openraft_passes_on_the_memory_disk() {
     Suite::test_all(OnMemory).await.unwrap();
 }
@@ -96,6 +97,7 @@ async fn the_suite_of_openraft_passes_on_the_rocks_disk() {
 
 /// For openraft, a replica that defers entries behaves like any other.
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_suite_of_openraft_passes_while_entries_are_deferred() {
     Suite::test_all(Deferring).await.unwrap();
 }

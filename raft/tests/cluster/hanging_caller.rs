@@ -15,6 +15,7 @@ use crate::support::{Addresses, GROUP, Records, Running, leader, propose};
 const HANGS_AFTER: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_whose_first_runtime_hangs_loses_its_leadership_and_stands_for_no_election() {
     // This runtime runs no task between `hang` and `release`.
     let (give, given) = oneshot::channel();

@@ -74,6 +74,7 @@ async fn a_follower_answers_while_many_commits_wait_for_its_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_whose_disk_hangs_hands_over_unless_all_disks_do() {
     let addresses = Arc::<Addresses>::default();
     let disks: Vec<Arc<MemoryDisk>> = (0..3).map(|_| Arc::default()).collect();

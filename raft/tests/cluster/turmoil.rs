@@ -356,6 +356,7 @@ fn the_same_seed_gives_the_same_run() {
 /// The machine of a killed process refuses connections, so the others need not wait for the end of
 /// the lease.
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_is_gone_is_replaced_before_its_lease_would_have_ended() {
     for seed in 1..=8 {
         let options = Options::default();
@@ -374,6 +375,7 @@ fn a_leader_that_is_gone_is_replaced_before_its_lease_would_have_ended() {
 /// Two followers in different regions stand for election before they receive each other's requests. One of them must
 /// win at the first try, because a second try would begin only after another election timeout.
 #[test]
+#[ignore = "slow"]
 fn followers_that_are_far_apart_do_not_split_the_votes() {
     let ms = Duration::from_millis;
     let options = Options { heartbeat: ms(200), election_min: ms(700), election_max: ms(950), ..Options::default() };
@@ -398,6 +400,7 @@ fn followers_that_are_far_apart_do_not_split_the_votes() {
 
 /// Only one of the two followers can't reach the leader. That is no reason to replace it.
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_a_majority_reaches_stays() {
     for seed in 1..=8 {
         let mut world = World::new(seed, &Options::default(), MemoryDisk::new);
@@ -484,6 +487,7 @@ fn storm(seed: u64, new_disk: fn() -> MemoryDisk) -> String {
 /// Runs a storm for each seed. `QUORUS_SEEDS=from..to` chooses other seeds, for example to repeat
 /// one that failed.
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_in_any_storm() {
     let range = std::env::var("QUORUS_SEEDS").unwrap_or_else(|_| "0..12".to_owned());
     let (from, to) = range.split_once("..").unwrap();

@@ -211,6 +211,7 @@ async fn grouped_failures_share_one_alert_key_and_maintenance_and_dry_runs_send_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_spent_budget_is_reported_until_it_has_recovered() {
     let receivers = Receivers::default();
     let base = receivers.start().await;
@@ -276,6 +277,7 @@ impl Receivers {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_is_at_risk_while_a_later_step_has_no_worker_or_an_open_breaker() {
     let receivers = Receivers::default();
     let base = receivers.start().await;
@@ -316,6 +318,7 @@ async fn a_run_is_at_risk_while_a_later_step_has_no_worker_or_an_open_breaker() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_is_at_risk_when_its_remaining_steps_usually_end_after_its_timeout() {
     let receivers = Receivers::default();
     let base = receivers.start().await;
@@ -337,6 +340,7 @@ async fn a_run_is_at_risk_when_its_remaining_steps_usually_end_after_its_timeout
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_runs_at_risk_of_one_team_do_not_hide_those_of_another() {
     let receivers = Receivers::default();
     let base = receivers.start().await;

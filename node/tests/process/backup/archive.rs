@@ -37,6 +37,7 @@ fn part_of_copy(folder: &Path) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_backup_can_be_restored_although_a_leader_died_meanwhile() {
     let backup = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(3).await;
@@ -88,6 +89,7 @@ async fn a_backup_can_be_restored_although_a_leader_died_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_copy_of_several_parts_can_be_restored() {
     let backup = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(1).await;

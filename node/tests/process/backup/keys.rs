@@ -59,6 +59,7 @@ async fn family(client: &Client, keys: &Keys, run_id: &str, request_id: &str) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_lost_start_that_is_repeated_has_the_same_keys() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());

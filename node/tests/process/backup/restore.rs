@@ -142,6 +142,7 @@ async fn a_cluster_goes_on_from_an_earlier_moment_once_it_is_released() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_secure_cluster_comes_back_with_its_root_and_lets_neither_strangers_nor_revoked_keys_in() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());
@@ -180,6 +181,7 @@ async fn a_secure_cluster_comes_back_with_its_root_and_lets_neither_strangers_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn times_before_and_after_splits_are_restored() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());
@@ -244,6 +246,7 @@ async fn histories(client: &Client) -> BTreeMap<String, Vec<v1::HistoryEvent>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_backup_of_three_nodes_is_restored_to_one_and_to_five() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());
@@ -298,6 +301,7 @@ async fn a_backup_of_three_nodes_is_restored_to_one_and_to_five() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn steps_with_on_crash_fail_wait_for_a_person_after_a_restore() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());

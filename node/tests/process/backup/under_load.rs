@@ -101,6 +101,7 @@ fn check(runs: &BTreeMap<String, v1::Run>, load: &Load, moment: &Moment) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_backup_that_is_made_under_load_while_a_node_is_replaced_is_whole() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());

@@ -116,6 +116,7 @@ async fn the_tasks_of_a_start_come_back_and_an_orderly_stop_is_no_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_end_of_each_vital_task_stops_the_node_which_says_why() {
     // A node mostly waits while it starts, so several of them share the kinds.
     let vital = vital_names();

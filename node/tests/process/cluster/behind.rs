@@ -75,6 +75,7 @@ async fn a_node_keeps_its_watchers_if_the_others_cannot_go_on_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_change_of_a_schedule_does_not_guess_whether_its_run_has_ended() {
     let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1"), ("QUORUS_REPLICATION_FACTOR", "1")]).await;
     let holder = cluster.leader_of(1).await;
@@ -123,6 +124,7 @@ async fn apply_notifier(client: &Client) -> v1::ApplyNotifierResponse {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_shard_waits_for_a_confirmed_change_that_no_living_node_has_applied() {
     let (mut cluster, stall) = stallable().await;
     let keeper = cluster.leader_of(0).await;

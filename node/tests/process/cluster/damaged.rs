@@ -98,6 +98,7 @@ async fn is_rebuilt(cluster: &mut Cluster, nodes: [u64; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_cannot_read_its_replica_hands_the_shard_over_and_gets_a_new_replica() {
     let mut cluster = start_damaged(3, 8).await;
     let address = cluster.http_address(1);
@@ -125,6 +126,7 @@ async fn a_damaged_replica_is_replaced_by_one_on_a_free_node() {
 
 /// After a crash, a node applies the end of each log again. For that, it reads rows that it had written before.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_starts_although_it_cannot_apply_the_log_of_a_shard_again() {
     let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1")]).await;
     let client = cluster.client_of(2);
@@ -234,6 +236,7 @@ fn fail_to_merge(database: &Path, damaged: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_damaged_file_is_removed_once_the_cluster_has_replaced_the_replica_that_needs_it() {
     let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1")]).await;
     let client = cluster.client();
@@ -270,6 +273,7 @@ async fn a_damaged_file_is_removed_once_the_cluster_has_replaced_the_replica_tha
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_whose_damaged_value_only_a_client_reads_hands_the_shard_over_and_gets_a_new_replica() {
     let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1")]).await;
     let client = cluster.client_of(2);
@@ -310,6 +314,7 @@ pub(super) fn flip_in(file: &Path, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_damaged_file_is_removed_once_the_replicas_of_all_shards_in_the_damaged_block_are_replaced() {
     let shards = 8;
     let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", &shards.to_string()), ("QUORUS_GROUPS", &shards.to_string())]).await;

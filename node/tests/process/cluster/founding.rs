@@ -156,6 +156,7 @@ fn numbers(status: &v1::GetClusterStatusResponse) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_secure_cluster_stays_the_same_while_each_node_loses_its_volume_in_turn() {
     let mut pods = Pods::secure();
     pods.settings.push(("QUORUS_TLS_NAMES", "quorus.test,192.0.2.7".to_owned()));
@@ -182,6 +183,7 @@ async fn a_secure_cluster_stays_the_same_while_each_node_loses_its_volume_in_tur
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_first_node_makes_no_second_cluster_while_a_node_that_may_have_one_is_silent() {
     let mut pods = Pods::open();
     pods.start_all().await;

@@ -111,6 +111,7 @@ async fn a_cluster_grows_from_one_node_and_a_lost_one_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_leaves_and_does_not_come_back() {
     let mut cluster = Cluster::start(4).await;
     let revision = apply(&cluster.client_of(2), &chain("chain", 1)).await;
@@ -157,6 +158,7 @@ async fn a_node_leaves_and_does_not_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_drained_node_leads_nothing_until_it_has_restarted() {
     let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client_of(1);

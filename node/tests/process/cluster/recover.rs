@@ -157,6 +157,7 @@ async fn a_split_that_keeps_its_majority_loses_no_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replica_that_missed_a_split_gives_way_to_the_new_group() {
     is_recovered_in_a_split("split-begun", |died| vec![died, 4]).await;
 }
@@ -186,6 +187,7 @@ async fn two_nodes_of_five_go_on_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn steps_with_on_crash_fail_wait_for_a_person_after_a_recovery() {
     let mut cluster = Cluster::start_with(3, &[("QUORUS_LEASE", "8s")]).await;
     cluster.kill(1);

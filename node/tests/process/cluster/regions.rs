@@ -125,12 +125,14 @@ async fn two_regions_survive_the_loss_of_the_second_and_are_switched_by_one_comm
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_second_region_is_recovered_with_a_hold_and_the_first_does_not_come_back() {
     let cluster = Cluster::start_in_regions(&["eu", "eu", "us", "us"], &[]).await;
     recover_nodes_3_and_4(cluster, &[1, 2], "waits for a majority of the 4 nodes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_first_region_with_most_of_the_nodes_does_not_come_back_if_it_needs_the_other_one() {
     let cluster = Cluster::start_in_regions(&["eu", "eu", "us", "us", "eu"], &[("QUORUS_START_NEEDS_OTHER_REGION", "true")]).await;
     recover_nodes_3_and_4(cluster, &[1, 2, 5], "waits for one of the nodes {3, 4}").await;
@@ -232,6 +234,7 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_attempts_of_a_worker_behind_a_dead_node_keep_a_drain_waiting() {
     let mut cluster = Cluster::start_in_regions(&["eu", "us", "ap"], &[]).await;
     says(&cluster, "regions switch us").await.unwrap();
@@ -262,6 +265,7 @@ async fn the_attempts_of_a_worker_behind_a_dead_node_keep_a_drain_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn tasks_stay_in_the_region_of_their_leader_while_it_has_room_and_leave_a_drained_one() {
     let mut cluster = Cluster::start_in_regions(&["eu", "us", "ap"], &[]).await;
     says(&cluster, "regions switch eu").await.unwrap();

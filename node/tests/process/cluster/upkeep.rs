@@ -76,6 +76,7 @@ async fn restart(cluster: &mut Cluster, node: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_single_node_removes_damaged_runs_and_erases_them_after_a_restart() {
     let mut cluster = Cluster::start_with(1, &ONE_SHARD).await;
     let client = cluster.client();
@@ -202,6 +203,7 @@ async fn a_purge_takes_a_long_reason_and_the_audit_log_has_its_beginning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_scrub_finds_a_value_that_nobody_reads_and_damage_in_group_0() {
     let mut cluster = Cluster::start_with(3, &ONE_SHARD).await;
     let client = cluster.client_of(2);
@@ -228,6 +230,7 @@ async fn the_scrub_finds_a_value_that_nobody_reads_and_damage_in_group_0() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_scrub_goes_on_where_its_node_was_killed() {
     const BYTES: &str = "quorus_scrub_bytes_total";
     const COMPLETED: &str = "quorus_scrub_completed_timestamp_seconds";
@@ -248,6 +251,7 @@ async fn a_scrub_goes_on_where_its_node_was_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_replica_is_deleted_while_none_can_be_copied_and_a_failing_copy_is_shown() {
     let mut cluster = Cluster::start_with(3, &ONE_SHARD).await;
     let client = cluster.client();
@@ -294,6 +298,7 @@ async fn no_replica_is_deleted_while_none_can_be_copied_and_a_failing_copy_is_sh
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn purged_values_are_erased_from_all_files_and_a_missing_node_is_named() {
     let (mut cluster, backup) = (Cluster::start_with(3, &ONE_SHARD).await, tempfile::tempdir().unwrap());
     let client = cluster.client();

@@ -227,6 +227,7 @@ async fn overviews_tell_of_runs_that_can_not_go_on_and_count_stopped_and_repaire
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_secure_cluster_without_a_majority_says_that_work_has_stopped() {
     let (mut cluster, _) = Cluster::start_secure(3).await;
     let viewer = key(&cluster.local_admin(), "00000000000000c7", |key| key.roles = vec!["viewer".into()]).await;

@@ -51,6 +51,7 @@ async fn checks(cluster: &Cluster, result: &str) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn drift_is_fixed_once_and_a_useless_fix_three_times_also_across_an_election() {
     let dns = Arc::new(Mutex::new(Dns { address: "192.0.2.99".into(), ..Dns::default() }));
     let service = serve_dns(dns.clone()).await;

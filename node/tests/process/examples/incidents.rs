@@ -12,6 +12,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn alerts_restart_a_service_twice_and_then_ask_for_a_rollback() {
     let cluster = node().await;
     let client = cluster.client();

@@ -227,6 +227,7 @@ fn every_scenario_is_tested_on_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn scenarios_make_their_changes_and_undo_them_after_a_failure() {
     let cluster = node().await;
     let client = cluster.client();

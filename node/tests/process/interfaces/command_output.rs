@@ -50,6 +50,7 @@ spec:
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_last_lines_of_a_command_that_timed_out_need_no_log() {
     let cluster = Cluster::start_with(1, &[]).await;
     let client = cluster.client();

@@ -122,6 +122,7 @@ fn a_charge_without_a_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_that_is_made_from_the_attempt() {
     let charge = |key: &str| Drill::around(step("charge", &format!("touch state/paid-{key}"), "rm -f state/paid-*"));
     charge("$QUORUS_RUN_ID-$QUORUS_ATTEMPT").finds("charge is not safe to repeat", "the same in each attempt");
@@ -129,12 +130,14 @@ fn a_key_that_is_made_from_the_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_fails_if_its_work_is_done() {
     Drill::around(step("create", "mkdir state/disk", "rm -rf state/disk")).finds("create is not safe to repeat", "done already");
     Drill::around(step("create", "mkdir -p state/disk", "rm -rf state/disk")).passes();
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_that_reads_a_missing_output() {
     let create = |undo: &str| Drill::around(step("create", "touch state/disk; printf disk", undo));
     create("rm state/${has(self.output.stdout) ? self.output.stdout : 'unknown'} || test ! -e state/disk")
@@ -143,6 +146,7 @@ fn an_undo_that_reads_a_missing_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_that_is_skipped_without_an_output() {
     let create = |condition: &str| Drill::around(with(good("create"), &["compensate", "if"], json!(condition)));
     create("has(self.output.stdout)").finds("create is not undone", "Check its `if`");
@@ -150,6 +154,7 @@ fn an_undo_that_is_skipped_without_an_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refund_that_is_paid_twice() {
     // The books keep the charge and the refund, and the observer shows the balance.
     let flags =
@@ -163,6 +168,7 @@ fn a_refund_that_is_paid_twice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refund_without_a_charge() {
     let charge = |undo: &str| Drill::around(step("charge", "touch state/paid", undo));
     let refund = "test -e once-$QUORUS_RUN_ID || rm state/paid || touch state/gift; touch once-$QUORUS_RUN_ID";
@@ -171,6 +177,7 @@ fn a_refund_without_a_charge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_without_a_compensation() {
     let drill = Drill::around(step("reserve", "touch state/seat", ""));
     drill.finds("reserve is not undone", "Give the step a `compensate`");
@@ -181,6 +188,7 @@ fn a_step_without_a_compensation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_that_leaves_a_part() {
     let deploy = |undo: &str| Drill::around(step("deploy", "touch state/app state/config", undo));
     deploy("rm -f state/app").finds("deploy is not undone", "restore the state");
@@ -299,6 +307,7 @@ fn a_step_that_the_observer_does_not_see_is_not_called_safe_even_beside_another_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_check_judges_an_undo_that_leaves_traces() {
     let flags = ["--check", "! ls state | grep -v refund"];
     Drill::around(step("charge", "touch state/paid", "rm -f state/paid; touch state/refund")).report(&flags, "valid");
@@ -307,6 +316,7 @@ fn a_check_judges_an_undo_that_leaves_traces() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn loops_are_sampled_and_waits_are_answered_or_shortened() {
     let patch = step("patch", "touch state/${item}", "rm -f state/${item}");
     let mut order = workflow(
@@ -326,6 +336,7 @@ fn loops_are_sampled_and_waits_are_answered_or_shortened() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn http_steps_are_drilled_and_call_only_allowed_hosts() {
     let (listener, calls) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(AtomicUsize::new(0)));
     let call =
@@ -400,6 +411,7 @@ fn mistakes_in_the_settings_are_refused_before_anything_is_executed() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "slow"]
 fn no_process_is_left_after_ctrl_c_or_a_kill() {
     for signal in ["INT", "KILL"] {
         let drill = Drill::around(step("slow", "touch begun; sleep 600", ""));

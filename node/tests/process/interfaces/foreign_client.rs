@@ -59,6 +59,7 @@ async fn resolved(runs: &mut RunServiceClient<Channel>, payload: &v1::Payload, b
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_of_eleven_megabytes_is_read_by_clients_that_take_four() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

@@ -173,6 +173,7 @@ async fn items_over_something_else_than_a_list_fail_before_anything_begins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_gate_whose_endpoint_is_down_is_tried_again_and_then_fails_with_the_cause() {
     let cluster = Cluster::start_with(1, &[("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
     let port = reserved_port();

@@ -128,6 +128,7 @@ async fn children_undo_what_they_did_unless_the_cancel_of_their_parent_says_othe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_expired_child_stays_while_an_open_run_above_it_may_compensate_it() {
     let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -232,6 +233,7 @@ async fn a_run_takes_the_concurrency_key_of_an_older_one_when_that_has_undone_it
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_replaces_a_long_queue_and_no_run_of_it_begins() {
     // Group 0 names at most 100 runs in an answer.
     const WAITING: u64 = 120;

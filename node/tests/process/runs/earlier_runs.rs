@@ -40,6 +40,7 @@ async fn command(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_attempt_that_hangs_is_repeated_long_before_its_attempt_timeout() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

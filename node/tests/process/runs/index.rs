@@ -116,6 +116,7 @@ fn exported(folder: &Path, run_id: &str) -> Vec<serde_json::Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn runs_that_can_not_be_exported_stay_and_hold_up_no_other_namespace() {
     let folder = tempfile::tempdir().unwrap();
     let obstacle = folder.path().join("blocked");

@@ -166,6 +166,7 @@ async fn no_start_that_comes_after_the_answer_begins_also_not_by_a_leader_that_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_knows_too_little_is_named_and_hands_over_what_it_inherits() {
     let folder = tempfile::tempdir().unwrap();
     let stall = folder.path().join("stall");

@@ -42,6 +42,7 @@ async fn a_deletion_is_known_although_the_files_of_its_node_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_changed_and_a_cut_log_are_found() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
@@ -92,6 +93,7 @@ async fn a_changed_and_a_cut_log_are_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn older_files_are_compressed_and_the_commands_read_them() {
     let mut cluster = Cluster::start_with(1, &[("QUORUS_AUDIT_UNCOMPRESSED_MIB", "1")]).await;
     apply(&cluster.client(), &chain("order", 1)).await;

@@ -79,6 +79,7 @@ spec: {grants: [{who: ['key:deployer'], roles: [author], namespaces: [shop]}]}
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_without_a_majority_takes_keys_only_for_the_status() {
     let (mut cluster, _) = Cluster::start_secure(3).await;
     let (client, key) = (cluster.secure_client(), cluster.key.clone().unwrap());

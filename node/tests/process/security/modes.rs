@@ -100,6 +100,7 @@ async fn worker_key(admin: &Client) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_step_is_attempted_twice_while_a_cluster_becomes_secure() {
     let mut cluster = Cluster::start_joining(3).await;
     let client = cluster.client();

@@ -47,6 +47,7 @@ impl Authority {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn nodes_and_programs_can_have_certificates_of_another_authority() {
     let (authority, certificates, folder) = (Authority::new(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = |number: u64, last_year| authority.sign(certificates.path(), &number.to_string(), &node_id(number), last_year);

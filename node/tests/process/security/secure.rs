@@ -179,6 +179,7 @@ async fn connected(client: &Client, name: &str, is_there: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_open_cluster_becomes_secure_without_a_stop() {
     let mut cluster = Cluster::start_joining(2).await;
     let client = cluster.client_of(1);

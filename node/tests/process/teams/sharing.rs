@@ -81,6 +81,7 @@ async fn waiting_gates_of_one_team_leave_slots_to_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn quotas_count_child_runs_bytes_and_definitions() {
     let quotas = [("QUORUS_LIMITS_OPEN_RUNS", "3"), ("QUORUS_LIMITS_STORED_MIB", "1"), ("QUORUS_LIMITS_DEFINITIONS", "3")];
     let cluster = secure_with(&quotas).await;

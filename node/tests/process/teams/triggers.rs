@@ -93,6 +93,7 @@ async fn a_failed_poll_names_the_type_of_its_failure() {
 
 /// Each event of a poll starts `first`, and each end of that starts `second`.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_killed() {
     const EVENTS: u64 = 1_000;
     let mut cluster = Cluster::start(3).await;

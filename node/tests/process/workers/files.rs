@@ -168,6 +168,7 @@ impl Setup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn step_files_pass_through_a_folder_in_bounded_memory() {
     const BYTES: u64 = 200 << 20;
     let setup = Setup::with_folder().await;

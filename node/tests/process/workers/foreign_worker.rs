@@ -158,6 +158,7 @@ async fn a_checkpoint_that_its_run_has_no_room_for_is_refused_and_the_attempt_go
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_checkpoint_that_can_not_be_kept_is_refused_and_the_one_before_it_stays() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

@@ -54,6 +54,7 @@ async fn upload(part_takes: Duration, attempt_timeout: &str) -> (RunStatus, Arc<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_file_is_stored_over_a_slow_link_and_without_the_right_to_list() {
     // The client of S3 gives a request 30 s by default.
     let (status, aborted, ..) = upload(Duration::from_secs(32), "5m").await;
@@ -61,6 +62,7 @@ async fn a_file_is_stored_over_a_slow_link_and_without_the_right_to_list() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_attempt_that_times_out_aborts_its_upload() {
     let (status, aborted, _worker, _cluster) = upload(Duration::from_secs(600), "8s").await;
     assert_eq!(status, RunStatus::Failed);

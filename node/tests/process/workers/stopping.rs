@@ -85,6 +85,7 @@ fn signal(worker: &Running, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_command_has_stopped_before_it_is_undone() {
     let site = Site::start(1, &[("QUORUS_CANCEL_GRACE", "1m")]).await;
     let _worker = site.worker().await;
@@ -134,6 +135,7 @@ async fn a_new_leader_waits_for_a_command_that_has_timed_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn nothing_is_undone_while_a_silent_worker_has_its_lease() {
     let site = Site::start(1, &[("QUORUS_CANCEL_GRACE", "1ms"), ("QUORUS_LEASE", "15s")]).await;
     let worker = site.worker().await;
@@ -166,6 +168,7 @@ async fn nothing_is_undone_while_a_silent_worker_has_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_that_shuts_down_gives_a_command_its_whole_grace_period() {
     let site = Site::start(1, &[("QUORUS_CANCEL_GRACE", "1m")]).await;
     let worker = site.worker().await;

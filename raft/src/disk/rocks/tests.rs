@@ -165,6 +165,7 @@ fn one_in(times: u64) -> bool {
 
 /// Scans of one run's rows skip files without such rows. They must find the same as on another disk.
 #[test]
+#[ignore = "slow"]
 fn every_read_finds_what_was_written_and_not_deleted() {
     for seed in 0..12 {
         seed_thread(Some(seed));

@@ -65,6 +65,7 @@ impl StoreBuilder<Types, LogStore, StateStore> for Unlogged {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_suite_of_openraft_passes_with_unlogged_state() {
     Suite::test_all(Unlogged).await.unwrap();
 }

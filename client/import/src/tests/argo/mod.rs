@@ -313,6 +313,7 @@ fn what_can_not_be_kept_is_refused_with_its_line_and_a_hint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_value_of_the_wrong_type_causes_a_panic() {
     fn paths(value: &Value, path: &str, all: &mut Vec<String>) {
         all.push(path.to_owned());

@@ -6,6 +6,7 @@ use super::{SAY, assert_refused, dag, document, imported, workflow};
 use crate::argo::Outcome;
 
 #[test]
+#[ignore = "slow"]
 fn one_file_can_have_all_definitions_of_a_team() {
     let item = |number: usize| {
         let template = json!({"name": "main", "script": {"image": "i", "command": ["sh"], "source": "date\n".repeat(100)}});

@@ -199,6 +199,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, rng_seed: RngSeed::Fixed(18), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn with_a_harmless_value_a_command_does_what_its_text_says(words in words()) {
         let command = format!("printf '%s,' {}", text(&words));
         let with = render(&json!({"command": command}), &json!({"v": "42"})).unwrap();

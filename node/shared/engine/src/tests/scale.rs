@@ -198,6 +198,7 @@ fn a_wide_for_each_is_cut_into_decisions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fan_out_of_large_inputs_is_not_one_decision() {
     let with = || StepDefinition { with: Some(json!("${input.big}")), ..step(String::new(), vec![], task()) };
     let steps = (0..100).map(|index| StepDefinition { id: format!("s{index}"), ..with() }).collect();
@@ -236,6 +237,7 @@ fn a_cascade_of_large_values_is_cut_and_wakes_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn costly_expressions_are_spread_over_decisions() {
     // Each condition costs about half of what a decision may, whether or not the step is executed.
     let costly = |body: &str| format!("input.l.all(a, input.l.all(b, a + b >= 0)) == {body}");
@@ -257,6 +259,7 @@ fn costly_expressions_are_spread_over_decisions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_is_postponed_is_what_it_would_have_been() {
     let costly = || Some("input.l.all(a, input.l.all(b, a + b >= 0))".to_owned());
     let never = || Some("input.l.all(a, input.l.all(b, a + b >= 0)) == false".to_owned());

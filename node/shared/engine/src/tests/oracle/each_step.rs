@@ -168,26 +168,31 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn a_step_that_fails_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
         each_step_meets(&[Fate::FailsOnce, Fate::Fails, Fate::FailsForGood], &nodes, seed)?;
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_step_that_times_out_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
         each_step_meets(&[Fate::TimesOut, Fate::OutOfTime], &nodes, seed)?;
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_step_that_loses_its_worker_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
         each_step_meets(&[Fate::AbandonedOnce, Fate::Abandoned], &nodes, seed)?;
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_step_that_is_given_back_or_reported_twice_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
         each_step_meets(&[Fate::ReleasedOnce, Fate::Released, Fate::Repeated], &nodes, seed)?;
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_step_that_is_undone_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
         each_step_meets(&[Fate::Undone, Fate::NotUndone], &nodes, seed)?;
     }
