@@ -91,7 +91,9 @@ fn decode(content_type: &str, bytes: &[u8]) -> Result<String, String> {
 
 /// The name of the charset in a content type.
 fn label(content_type: &str) -> Option<String> {
-    let parsed: Mime = content_type.parse().ok()?;
+    // HTTP allows white space around a semicolon, and `mime` does not.
+    let parts: Vec<_> = content_type.split(';').map(str::trim).collect();
+    let parsed: Mime = parts.join(";").parse().ok()?;
     parsed.get_param(mime::CHARSET).map(|name| name.to_string()).filter(|name| !name.is_empty())
 }
 
@@ -137,7 +139,7 @@ mod tests {
             ("text/plain; charset=US-ASCII", "ü".as_bytes(), "ü"),
             ("text/plain; charset=iso-8859-1", b"\xfc", "ü"),
             ("text/plain; charset=iso-8859-1", b"\xc3\xa9", "Ã©"),
-            ("text/plain;format=flowed;charset=Shift_JIS", b"\x82\xa0", "あ"),
+            ("text/plain ;format=flowed ;\tcharset=Shift_JIS", b"\x82\xa0", "あ"),
             ("text/plain; charset=utf-8", b"a\0", "a\0"),
             ("text/plain; charset=", "ü".as_bytes(), "ü"),
             ("text/plain", "ü".as_bytes(), "ü"),
