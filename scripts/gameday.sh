@@ -34,7 +34,7 @@ lines=()
 
 judge() { # judge NAME COMMAND...
     local code=0 verdicts=(valid VIOLATED)
-    scripts/once.sh "$1-$(cksum <<<"$profile ${*:3}" | cut -d ' ' -f 1)" "${@:2}" || code=$?
+    scripts/once.sh "$1-$(cksum <<<"$profile ${*:2}" | cut -d ' ' -f 1)" "${@:2}" || code=$?
     # A broken promise (code 1) is worse than an experiment that proved nothing (code 2).
     if ((code == 1)) || ((worst == 0)); then worst=$code; fi
     lines+=("$(printf '%-28s %s' "$1" "${verdicts[code]:-unknown}")")
@@ -47,6 +47,12 @@ upgrade() { # upgrade ARGUMENT...
 }
 
 with_last_release() {
+    # The game day of that release has its clients and workers. It takes the newer nodes from its own folder.
+    local mixed=${chaos%/*}/with-last-release
+    mkdir -p "$mixed"
+    cp -f "$old/quorus" "$old/quorus-chaos" "${chaos%/*}/quorusd" "$mixed"
+    chaos=$mixed/quorus-chaos upgrade --seed 2
+    lines[-1]+=", with the clients and workers of the last release"
     judge old-client scripts/old-client.sh
     judge old-regions scripts/old-regions.sh
 }
