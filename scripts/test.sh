@@ -93,11 +93,12 @@ for pair in python:python typescript:node go:go conformance:python; do
 done
 
 run_suite() { # run_suite SUITE [NAME]
+    local sim=("$CARGO_TARGET_DIR/debug/quorus-chaos" sim --minutes 1)
     case $1:$tier in
-    sim:first) "$CARGO_TARGET_DIR/debug/quorus-chaos" sim --seeds 6 --minutes 1 --jobs 1 ;;
+    sim:first) scripts/timed.sh "test: sim" "${sim[@]}" --seeds 6 --jobs 1 ;;
     # Whether each feature has met a fault can be judged only of all seeds together.
-    sim:rest) "$CARGO_TARGET_DIR/debug/quorus-chaos" sim --seeds 30 --minutes 1 --jobs 1 --complete ;;
-    *) "scripts/$1.sh" test "${@:2}" ;;
+    sim:rest) scripts/timed.sh "test: sim" "${sim[@]}" --seeds 30 --complete ;;
+    *) scripts/timed.sh "test: $1" "scripts/$1.sh" test "${@:2}" ;;
     esac
 }
 
@@ -116,8 +117,6 @@ run_suites() { # run_suites [COMMAND...]
         # Without a trap, a command in the background ignores Ctrl-C.
         (
             trap - INT
-            SECONDS=0
-            trap 'echo "test: $suite took $SECONDS s"' EXIT
             run_suite "$suite" ${name:+"$name"}
         ) >"$logs/$index" 2>&1 &
         pids[index]=$!
@@ -172,7 +171,8 @@ first)
 rest) reasons=$of_rest ;;
 esac
 
-for need in $(cut -d' ' -f1 <<<"$reasons" | grep -vx slow | sort -u); do
+needs=$(awk '$1 != "slow" { print $1 }' <<<"$reasons" | sort -u)
+for need in $needs; do
     remedy=$(scripts/needs.sh remedy "$need")
     if [[ $need == oidc && -z $remedy ]]; then PATH=$(scripts/runtime.sh node); fi
     [[ -n $remedy ]] || continue
@@ -187,9 +187,7 @@ done
 print_notes
 
 cargo_options=(--workspace --locked ${targets[@]+"${targets[@]}"})
-began=$SECONDS
-run_suites nice -n 19 scripts/cargo test "${cargo_options[@]}" --no-run || status=$?
-echo "test: the programs, the suites and the build of the tests took $((SECONDS - began)) s"
+run_suites scripts/timed.sh "test: compiling" nice -n 19 scripts/cargo test "${cargo_options[@]}" --no-run || status=$?
 
 if nextest=$(scripts/nextest.sh); then
     export PATH=$PATH:$nextest
@@ -199,15 +197,15 @@ if nextest=$(scripts/nextest.sh); then
         scripts/cargo test --workspace --locked -- '(line' | sed '/^running 0 tests$/d; /ok\. 0 passed/d; /^$/d' || status=$?
         cargo_options+=(--filterset "$rest_programs | test(/(^|::)($(cut -d' ' -f2 <<<"$of_rest" | paste -sd'|'))\$/)")
     fi
-    scripts/cargo nextest run "${cargo_options[@]}" --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
+    scripts/timed.sh "test: rust" scripts/cargo nextest run "${cargo_options[@]}" --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
 else
     notes+=("test: these tests ran without nextest, which is much faster; to get it: cargo install cargo-nextest --locked")
     scripts/cargo test "${cargo_options[@]}" --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
 
 case ${1:-} in
-'') scripts/gameday.sh short leader-kill || status=$? ;;
---rest) scripts/gameday.sh short worker-kill || status=$? ;;
+'') scripts/timed.sh 'test: game day' scripts/gameday.sh short leader-kill || status=$? ;;
+--rest) scripts/timed.sh 'test: game day' scripts/gameday.sh short worker-kill || status=$? ;;
 esac
 printf '%s' "$failed_logs"
 print_notes

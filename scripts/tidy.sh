@@ -29,6 +29,7 @@ done < <(grep -nE '\b(todo|unimplemented|dbg)!' "${sources[@]}" | grep -vE ':[0-
 # Old formats of stored data are read, but never served. So only node/state, which applies old records, may ask for a format
 # before the newest. Tests may name them, to write old data.
 newest=$(sed -n 's/.*const NEWEST: Self = Self::V\([0-9]*\);/\1/p' node/state/src/formats/format.rs)
+# shellcheck disable=SC2016 # The text in quotes is a program of awk.
 while IFS= read -r hit; do
     complain "$hit: asks for a format before $newest, which every node that serves has"
 done < <(printf '%s\0' "${sources[@]}" | grep -zvE '^\./node/state/|/tests[/.]' | xargs -0 awk -v newest="$newest" '
