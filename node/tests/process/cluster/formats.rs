@@ -159,10 +159,9 @@ async fn waiting(mut cluster: Cluster, nodes: &[u64], remedy: &str) -> Cluster {
 async fn a_run_goes_on(cluster: &Cluster) {
     cluster.ready().await;
     let client = cluster.client_of(1);
-    let payload = Some(v1::Payload { data: r#"{"amount": 5}"#.into(), ..Default::default() });
-    let paid = v1::SignalRunRequest { run_id: "signal".into(), name: "paid".into(), signal_id: "1".into(), payload, ..Default::default() };
-    client.signal_run(paid).await.unwrap();
-    assert_eq!(end(&client, "signal").await.status(), RunStatus::Succeeded);
+    let go = v1::SignalRunRequest { run_id: "first-version".into(), name: "go".into(), signal_id: "go".into(), ..Default::default() };
+    client.signal_run(go).await.unwrap();
+    assert_eq!(end(&client, "first-version").await.status(), RunStatus::Succeeded);
 }
 
 #[tokio::test(flavor = "multi_thread")]
