@@ -121,11 +121,8 @@ func (s *Store) readFile(name, instead string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Editors and echo add a line break.
-	value, hasBreak := strings.CutSuffix(text, "\n")
-	if hasBreak {
-		value = strings.TrimSuffix(value, "\r")
-	}
+	// Editors have their own line ends. They and echo add a last one.
+	value := strings.TrimSuffix(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
 	if value == "" {
 		return "", fmt.Errorf("%s is empty", path)
 	}

@@ -84,8 +84,8 @@ export class Secrets {
     if (!found.isFile()) throw new Error(`${path} is no regular file`);
     if (found.size > FILE_BYTES_MAX) throw new Error(`${path} has more than ${FILE_BYTES_MAX} bytes`);
     const text = decodeText(await readFile(path), path);
-    // Editors and `echo` add a line break.
-    const value = text.replace(/\r?\n$/, "");
+    // Editors have their own line ends. They and `echo` add a last one.
+    const value = text.replaceAll(/\r\n?/g, "\n").replace(/\n$/, "");
     if (value === "") throw new Error(`${path} is empty`);
     return value;
   }

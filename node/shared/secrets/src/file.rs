@@ -35,7 +35,8 @@ pub enum FileError {
     NotText(#[from] NotText),
 }
 
-/// Reads a regular file of at most [`FILE_BYTES_MAX`] bytes as text, without byte-order marks. If
+/// Reads a regular file of at most [`FILE_BYTES_MAX`] bytes as text, without byte-order marks. Each line end
+/// becomes LF, because programs refuse a key with others. If
 /// `within` is set, the file must be in this folder after all links are followed. This function
 /// blocks.
 ///
@@ -74,7 +75,11 @@ fn read(path: &Path) -> Result<String, FileError> {
     let mut bytes = Vec::new();
     // The reported size can be wrong: some system files report zero, and others grow.
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX { Err(FileError::TooLarge) } else { Ok(decode_joined(&bytes)?) }
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        Err(FileError::TooLarge)
+    } else {
+        Ok(decode_joined(&bytes)?.replace("\r\n", "\n").replace('\r', "\n"))
+    }
 }
 
 fn open(path: &Path) -> io::Result<File> {

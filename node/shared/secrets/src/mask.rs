@@ -209,6 +209,8 @@ fn forms(text: &str) -> Vec<String> {
         escaped(&json, |c| "<>&".contains(c)),
         json.replace('/', "\\/"),
         json,
+        // A file that was saved on Windows.
+        text.replace('\n', "\r\n"),
         // Shells quote a value like this when they show commands or variables.
         text.replace('\'', "'\\''"),
         text.replace('\'', "'\"'\"'"),

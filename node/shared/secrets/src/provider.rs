@@ -141,9 +141,6 @@ impl Secrets {
         // Remove the line break that an editor or `echo` adds.
         if value.ends_with('\n') {
             value.pop();
-            if value.ends_with('\r') {
-                value.pop();
-            }
         }
         if value.is_empty() { Err(format!("{shown} is empty")) } else { Ok(value) }
     }

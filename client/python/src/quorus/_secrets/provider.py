@@ -80,7 +80,7 @@ class Resolver:
             raise SecretMissing(f"{instead}give the worker a folder: Worker(secrets=Secrets(FOLDER))")
         path = self._folder / name
         try:
-            value = re.sub(r"\r?\n\Z", "", read_secret(path))
+            value = re.sub(r"\r\n?", "\n", read_secret(path)).removesuffix("\n")
         except FileNotFoundError:
             raise SecretMissing(f"{instead}write {path}") from None
         except OSError as error:
