@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(lacks(&view(&splitting, 4)), ["group 3 is being split off"]);
         let mut uneven = status(4, FOUR_GROUPS);
         uneven.shards.iter_mut().for_each(|shard| shard.replica_nodes = vec![1, 2, 3]);
-        assert_eq!(lacks(&view(&uneven, 4)), ["one node has 5 replicas, another one 0"]);
+        assert_eq!(lacks(&view(&uneven, 4)), ["one node has 4 replicas, another one 0"]);
         let mut moving = status(3, ONE_GROUP);
         moving.moves.push(ReplicaMove { shard: 1, ..ReplicaMove::default() });
         assert_eq!(lacks(&view(&moving, 3)), ["moves left: 1, the next one of group 1"]);
