@@ -103,15 +103,14 @@ test)
     find_go
     shift
     pattern=$(printf '%s\n' "$@" | sed 's/[][\\.*+?^(){}|$]/\\&/g' | paste -sd'|')
-    slow='^TestTheSamplesOfTheManualRun$' skip=''
-    case ${QUORUS_TIER:-} in
-    first) skip=$slow ;;
-    rest) pattern=$slow ;;
-    esac
+    slow='^TestTheSamplesOfTheManualRun$'
+    # The race detector needs cgo, and compiles all packages once more. So `make test` leaves it to `make test-all`.
+    cgo=1 options=(-race)
+    if [[ ${QUORUS_TIER:-} == first ]]; then cgo=0 options=(-skip "$slow"); fi
     status=0
     for module in "${modules[@]}"; do
-        # The race detector needs cgo. Tests use programs that Go's cache does not know, so each run is a new one.
-        CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go -C "$module" test -race -vet=off -count=1 -v -run "$pattern" -skip "$skip" ./... |
+        # Tests use programs that Go's cache does not know, so each run is a new one.
+        CGO_ENABLED=$cgo GORACE=atexit_sleep_ms=0 go -C "$module" test "${options[@]}" -vet=off -count=1 -v -run "$pattern" ./... |
             sed -E '/^(=== | +--- PASS|PASS$|\? |testing: warning: no tests)|no tests to run]$/d' || status=1
     done
     exit "$status"

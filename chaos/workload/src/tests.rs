@@ -320,6 +320,7 @@ fn templates_races_and_carried_values_come_out_as_foreseen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shape_has_every_step_that_was_foreseen() {
     let catalogue = Catalogue::draw(&Mix::heavy(), 5, "chaos").unwrap();
     for planned in &catalogue.workflows {

@@ -98,6 +98,7 @@ fn commands_in(help: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn help_of_every_command() {
     let mut text = String::new();
     let mut shown = BTreeSet::new();

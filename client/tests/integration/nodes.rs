@@ -81,6 +81,7 @@ fn a_drain_says_what_has_moved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_and_a_rebalance_wait_for_splits() {
     let still = status(vec![node(2, NodeState::Drained, 64)]);
     let shard = v1::ShardStatus { shard: 33, splitting: true, replica_nodes: vec![1, 2, 3], ..v1::ShardStatus::default() };
@@ -133,6 +134,7 @@ fn a_refusal_says_what_to_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_are_followed_until_none_moves() {
     let moved = |shard, reason: MoveReason| ReplicaMove {
         shard,

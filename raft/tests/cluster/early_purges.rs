@@ -91,6 +91,7 @@ fn has(node: &Running, index: Index) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_replica_keeps_what_one_lacks_and_purges_what_all_have() {
     let mut cluster = Cluster::start().await;
     let first = cluster.write().await;

@@ -11,6 +11,7 @@ use quorus_raft::{
 use crate::support::{Addresses, GROUP, Records, Running, leader, propose};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_keeps_its_lease_while_the_disks_of_its_followers_hang() {
     let addresses = Arc::<Addresses>::default();
     let disks: Vec<Arc<MemoryDisk>> = (0..3).map(|_| Arc::default()).collect();

@@ -402,6 +402,7 @@ async fn a_group_moves_from_one_node_to_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replica_that_applied_other_entries_than_its_leader_is_not_healthy() {
     let (addresses, disks) = (Arc::<Addresses>::default(), <[Arc<MemoryDisk>; 3]>::default());
     let start = |node: NodeId, disk: &Arc<MemoryDisk>| {

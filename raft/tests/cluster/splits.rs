@@ -176,6 +176,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_keeps_all_rows_and_both_groups_go_on_even_after_a_loss_of_power() {
     let mut cluster = Cluster::start(3, Options::default()).await;
     assert!(matches!(cluster.open(1, NEW..END).await, Err(Error::Overlap { group: NEW, other: OLD })));
@@ -249,6 +250,7 @@ async fn a_replica_that_misses_the_split_gets_a_snapshot_of_each_group() {
 
 /// The leader and one follower have committed the split. When the leader is lost, that follower has the only copy of the new group.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replica_whose_log_has_the_split_applies_it_before_a_later_snapshot() {
     // The leader must stay while its disk hangs.
     let options = Options { election_min: Duration::from_millis(1_000), election_max: Duration::from_millis(1_200), ..short_logs() };
@@ -307,6 +309,7 @@ async fn a_learner_with_fewer_shards_replays_an_older_log_beside_the_new_group()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_read_barrier_follows_its_shard() {
     let cluster = Cluster::start(3, Options::default()).await;
     let [reader, _] = cluster.followers().await;

@@ -419,6 +419,7 @@ fn a_leader_that_a_majority_reaches_stays() {
 /// Messages are late for longer than the leader's lease, but not for so long that a follower stands for election. The leader
 /// refuses no record.
 #[test]
+#[ignore = "slow"]
 fn a_leader_whose_lease_ended_continues_when_the_answers_arrive() {
     for seed in 1..=4 {
         let options = Options::default();
@@ -502,6 +503,7 @@ const LYING_SEED: &str = "QUORUS_RAFT_LYING_SEED";
 /// The test starts itself again for each storm. That process must fail, because its disks lose
 /// synced writes.
 #[test]
+#[ignore = "slow"]
 fn a_storm_notices_disks_that_lie_about_syncs() {
     if let Ok(seed) = std::env::var(LYING_SEED) {
         storm(seed.parse().unwrap(), MemoryDisk::lying);

@@ -300,6 +300,7 @@ fn torture(disk: &mut impl Disk, seed: u64, steps: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_synced_is_found_after_a_loss_of_power_and_nothing_else() {
     for seed in 0..20 {
         let folder = tempfile::tempdir().unwrap();

@@ -204,6 +204,7 @@ fn a_day_that_broke_off_has_a_page_that_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_history_makes_a_page_of_bounded_size() {
     let mut material = material();
     let ok = || Some(Ending::Ok(Answer::default()));

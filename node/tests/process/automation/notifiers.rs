@@ -84,6 +84,7 @@ spec:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_receiver_gets_its_message_although_the_leader_was_killed() {
     let receivers = Receivers::default();
     let base = receivers.start().await;
@@ -134,6 +135,7 @@ async fn every_receiver_gets_its_message_although_the_leader_was_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn late_and_missing_runs_are_reported() {
     let receivers = Receivers::default();
     let base = receivers.start().await;

@@ -110,6 +110,7 @@ async fn a_copy_of_several_parts_can_be_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_writes_nothing_into_a_folder_that_is_not_mounted() {
     let backup = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(1).await;

@@ -55,6 +55,7 @@ async fn nodes_find_each_other_after_their_names_were_wrong_and_at_new_addresses
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_secure_cluster_comes_back_at_new_addresses() {
     let (mut cluster, _) = Cluster::start_secure(3).await;
     let revision = apply(&cluster.secure_client(), &chain("chain", 1)).await;

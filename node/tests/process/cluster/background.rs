@@ -82,6 +82,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_restartable_task_of_a_running_node_comes_back() {
     let nobody = format!("http://127.0.0.1:{}", reserved_port());
     let world = World::start(1, &[("QUORUS_ATTENTION_URL", &nobody), ("QUORUS_OTLP_ENDPOINT", &nobody)]).await;
@@ -96,6 +97,7 @@ async fn each_restartable_task_of_a_running_node_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_tasks_of_a_start_come_back_and_an_orderly_stop_is_no_failure() {
     let folder = tempfile::tempdir().unwrap();
     let credentials = folder.path().join("credentials");
@@ -132,6 +134,7 @@ async fn the_end_of_each_vital_task_stops_the_node_which_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_tasks_for_other_nodes_are_watched_and_all_nodes_show_one_that_keeps_failing() {
     let mut world = World::start(2, &[]).await;
     world.plan(&["schedules"], PANIC);

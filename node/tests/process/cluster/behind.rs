@@ -49,6 +49,7 @@ async fn end_of(mut watch: Streaming<v1::WatchRunResponse>) -> Result<Option<Run
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_is_cut_off_sends_its_watchers_away() {
     let (cluster, names) = Cluster::start_named().await;
     start_waiting(&cluster.client()).await;
@@ -61,6 +62,7 @@ async fn a_node_that_is_cut_off_sends_its_watchers_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_keeps_its_watchers_if_the_others_cannot_go_on_without_it() {
     let mut cluster = Cluster::start(2).await;
     start_waiting(&cluster.client()).await;
@@ -183,6 +185,7 @@ async fn a_try_that_arrives_after_a_later_one_undoes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_starts_without_the_others_sends_its_workers_away() {
     use futures::{StreamExt as _, stream};
     use v1::{work_request, work_response, worker_service_client::WorkerServiceClient};

@@ -61,6 +61,7 @@ async fn it_serves_after_its_node_was_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn it_serves_after_the_link_to_a_leader_was_broken() {
     let (cluster, names) = Cluster::start_named_with(&[ALLOWED]).await;
     let leader = cluster.leader_of(1).await;

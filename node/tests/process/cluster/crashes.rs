@@ -77,6 +77,7 @@ async fn a_leader_that_dies_while_the_worker_executes_repeats_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn runs_go_on_after_all_nodes_died_at_once() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -106,6 +107,7 @@ async fn runs_go_on_after_all_nodes_died_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_stops_in_order_repeats_nothing_and_exits_cleanly() {
     let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -130,6 +132,7 @@ async fn a_node_that_stops_in_order_repeats_nothing_and_exits_cleanly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_stops_takes_no_connections_that_it_will_not_answer() {
     let mut cluster = Cluster::start(3).await;
     let [port, http]: [u16; 2] =

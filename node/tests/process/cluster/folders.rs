@@ -14,6 +14,7 @@ async fn cluster_id(client: &Client) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_old_copy_of_a_data_folder_is_noticed_before_it_loses_anything() {
     let mut cluster = Cluster::start(3).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
@@ -98,6 +99,7 @@ async fn a_data_folder_of_another_cluster_is_refused_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_without_a_configured_number_is_the_one_of_its_data_folder() {
     let mut cluster = Cluster::start_joining(3).await;
     let known = cluster_id(&cluster.client()).await;
@@ -116,6 +118,7 @@ async fn a_node_without_a_configured_number_is_the_one_of_its_data_folder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_client_with_endpoints_of_two_clusters_refuses_to_go_on_and_never_changes_its_cluster() {
     let mut own = Cluster::start(1).await;
     let mut other = Cluster::start(1).await;

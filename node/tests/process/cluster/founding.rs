@@ -214,6 +214,7 @@ async fn the_first_node_makes_no_second_cluster_while_a_node_that_may_have_one_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_first_node_that_crashes_while_it_makes_the_cluster_goes_on_with_the_same_one() {
     let mut pods = Pods::secure();
     let marker = pods.path("crashed");
@@ -248,6 +249,7 @@ async fn nodes_with_wrong_credentials_make_no_cluster_and_say_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_revoked_key_of_the_credentials_stays_refused_and_a_new_file_gives_a_new_one() {
     let mut pods = Pods::secure();
     pods.start_all().await;

@@ -179,6 +179,7 @@ async fn a_drained_node_leads_nothing_until_it_has_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_replaces_a_drained_one_causes_no_split() {
     let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "4")]).await;
     let client = cluster.client_of(1);
@@ -242,26 +243,31 @@ async fn dies_in_a_move(place: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_move_ends_if_the_leader_of_group_0_dies_at_its_begin() {
     dies_in_a_move("move-begun").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_move_ends_if_the_leader_of_the_shard_dies_before_the_copy() {
     dies_in_a_move("learner-added").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_move_ends_if_the_leader_of_the_shard_dies_after_the_copy() {
     dies_in_a_move("learner-caught-up").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_move_ends_if_the_leader_of_the_shard_dies_when_the_new_replica_votes() {
     dies_in_a_move("voters-replaced").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_move_ends_if_the_leader_of_the_shard_dies_when_the_end_is_recorded() {
     dies_in_a_move("move-recorded").await;
 }
@@ -305,26 +311,31 @@ async fn dies_in_a_split(place: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_ends_if_the_leader_of_group_0_dies_at_its_begin() {
     dies_in_a_split("split-begun").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_ends_if_the_leader_of_the_old_group_dies_when_it_has_applied_it() {
     dies_in_a_split("split-applied").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_ends_if_the_first_leader_of_the_new_group_dies() {
     dies_in_a_split("new-group-elected").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_ends_if_the_leader_of_the_new_group_dies_when_the_end_is_recorded() {
     dies_in_a_split("split-recorded").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn leaders_can_be_sent_to_a_region_as_soon_as_the_nodes_are_ready() {
     let cluster = Cluster::start_with(3, &[("QUORUS_LABELS", "region=r{id}")]).await;
     let client = cluster.client();
@@ -361,6 +372,7 @@ async fn group_0_survives_the_loss_of_the_region_with_the_first_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_was_replaced_before_it_had_any_state_is_not_added_again() {
     let marker = tempfile::tempdir().unwrap();
     let wanted = format!("joined@{}", marker.path().join("died").display());

@@ -60,6 +60,7 @@ async fn a_repeated_request_gets_the_one_true_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_silent_minority_changes_nothing_but_a_gap() {
     let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -104,6 +105,7 @@ async fn commands_succeed_while_the_first_endpoint_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_status_names_what_a_lost_majority_took_along() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client_of(1);
@@ -142,6 +144,7 @@ async fn the_status_names_what_a_lost_majority_took_along() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn without_a_majority_the_answer_is_unavailable_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -264,6 +267,7 @@ async fn a_wiped_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_that_dies_is_replaced_and_one_that_was_told_to_stop_stops() {
     let cluster = Cluster::start_with(1, &[("QUORUS_LEASE", "3s")]).await;
     let client = cluster.client();
@@ -357,6 +361,7 @@ async fn a_node_whose_clock_leaves_the_bound_leads_nothing_until_it_is_right_aga
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_whose_clock_is_a_day_ahead_does_not_extend_the_pause_of_a_schedule() {
     let clocks = tempfile::tempdir().unwrap();
     let set = |node: u64, days: u64| std::fs::write(clocks.path().join(format!("clock-{node}")), (days * 86_400_000).to_string()).unwrap();

@@ -137,21 +137,25 @@ async fn is_recovered_alone_in_a_split(place: &str, left: impl Fn(u64) -> u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_that_was_only_recorded_loses_no_run() {
     is_recovered_alone_in_a_split("split-begun", |died| died).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_that_a_lost_leader_has_applied_loses_no_run() {
     is_recovered_alone_in_a_split("split-applied", |died| died % 3 + 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_whose_new_group_has_begun_loses_no_run() {
     is_recovered_alone_in_a_split("new-group-elected", |died| died).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_split_that_keeps_its_majority_loses_no_run() {
     is_recovered_in_a_split("split-applied", |died| vec![died, died % 3 + 1]).await;
 }
@@ -164,6 +168,7 @@ async fn a_replica_that_missed_a_split_gives_way_to_the_new_group() {
 
 /// Of the five shards, two keep a majority, two keep one replica, and one loses all its data.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn two_nodes_of_five_go_on_together() {
     let mut cluster = Cluster::start_with(5, &[("QUORUS_SHARDS", "5")]).await;
     (1..=5).for_each(|node| cluster.kill(node));

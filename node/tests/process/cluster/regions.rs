@@ -60,6 +60,7 @@ async fn works(client: &Client, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn three_regions_survive_the_loss_of_the_one_with_most_nodes_and_a_restart_without_it() {
     let mut cluster = Cluster::start_in_regions(&["eu", "eu", "eu", "us", "ap"], &[]).await;
     let client = cluster.client_of(4);

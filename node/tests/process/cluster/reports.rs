@@ -63,6 +63,7 @@ async fn a_bundle_has_all_nodes_that_answer_and_no_values_of_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn replicas_are_compared_while_runs_go_on_and_one_that_differs_is_named() {
     let mut cluster = Cluster::start(3).await;
     let (client, record) = (cluster.client(), Record::default());

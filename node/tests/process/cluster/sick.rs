@@ -44,6 +44,7 @@ async fn a_leader_with_little_room_hands_over_and_the_status_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_the_others_cannot_call_hands_over_and_the_status_says_so() {
     let (cluster, names) = Cluster::start_named().await;
     let leader = cluster.leader_of(1).await;

@@ -104,6 +104,7 @@ async fn a_single_node_removes_damaged_runs_and_erases_them_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn open_runs_with_damaged_values_cost_only_themselves_and_can_be_removed() {
     let mut cluster = Cluster::start_with(1, &ONE_SHARD).await;
     let client = cluster.client();

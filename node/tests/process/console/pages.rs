@@ -188,6 +188,7 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_with_thousands_of_failed_items_has_small_pages() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

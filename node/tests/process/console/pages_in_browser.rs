@@ -129,6 +129,7 @@ async fn the_editor_applies_only_what_was_reviewed_and_denied_calls_are_listed()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_read_only_console_checks_definitions_and_shows_costs_and_a_takeover() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();

@@ -206,6 +206,7 @@ fn a_child_run_that_is_not_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancellation_during_a_last_wait_finds_a_child_run_that_is_not_undone() {
     for last in [json!({"id": "last", "approval": {"approvers": ["ops"]}}), json!({"id": "last", "wait": {"for": "1h"}})] {
         let child = json!({"id": "ship", "workflow": {"name": "shipping"}});
@@ -216,12 +217,14 @@ fn a_cancellation_during_a_last_wait_finds_a_child_run_that_is_not_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_keeps_an_earlier_one_from_being_undone() {
     let flag = step("flag", "touch state/flag", "test ! -e state/final && rm -f state/flag");
     Drill::of(&[workflow("order", vec![flag, step("fix", "touch state/final", "")])]).finds("fix is not undone", "an earlier step");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deadline_in_a_race_is_not_shortened_and_limits_are_not_used_up() {
     let work = with(step("work", "sleep 0.3; touch state/done", "rm -f state/done"), &["limits"], json!(["rare"]));
     let race = json!({"id": "race", "group": {"race": true, "steps": [work, {"id": "deadline", "wait": {"for": "30m"}}]}});
@@ -240,6 +243,7 @@ fn secrets_are_masked_in_findings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn child_runs_side_by_side_are_told_apart() {
     let child = |n: u32| json!({"id": format!("k{n}"), "workflow": {"name": "kid"}, "with": n});
     let all = json!({"id": "all", "group": {"steps": [child(1), child(2), child(3)]}});
@@ -251,6 +255,7 @@ fn child_runs_side_by_side_are_told_apart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_finally_or_the_undo_of_a_group_leaves_is_named() {
     let mut order = workflow("order", vec![good("first")]);
     order["spec"]["finally"] = json!([step("note", "echo ${run.status} >state/status", "")]);
@@ -260,6 +265,7 @@ fn what_finally_or_the_undo_of_a_group_leaves_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_around_a_step_gives_it_a_new_key() {
     let drill = |key: &str| {
         let charge = step("charge", &format!("touch state/paid-{key}"), "");
@@ -271,6 +277,7 @@ fn a_retry_around_a_step_gives_it_a_new_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_with_on_crash_fail_is_executed_at_most_once_in_each_run() {
     let pay = with(step("pay", "touch state/paid; echo $QUORUS_RUN_ID >>calls", "rm -f state/paid"), &["task", "on_crash"], json!("fail"));
     let steps = [pay, with(good("last"), &["needs"], json!(["pay"]))];
@@ -283,6 +290,7 @@ fn a_step_with_on_crash_fail_is_executed_at_most_once_in_each_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_observer_that_can_not_tell_states_apart_gives_unknown() {
     let drill = Drill::around(good("charge"));
     for (flags, reason) in [
@@ -299,6 +307,7 @@ fn an_observer_that_can_not_tell_states_apart_gives_unknown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_the_observer_does_not_see_is_not_called_safe_even_beside_another_one() {
     let steps = [good("seen"), step("hidden", "echo >>elsewhere", "")];
     let report = Drill::of(&[workflow("order", vec![json!({"id": "both", "group": {"steps": steps}})])]).report(&[], "valid");
@@ -374,6 +383,7 @@ fn http_steps_are_drilled_and_call_only_allowed_hosts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_finding_has_the_command_that_repeats_its_trial_and_is_in_the_junit_file() {
     let drill = Drill::around(step(
         "charge",

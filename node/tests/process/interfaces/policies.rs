@@ -45,6 +45,7 @@ async fn begin() -> (Cluster, Running, tempfile::TempDir) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_policy_is_tried_on_past_runs_then_enforced_and_overridden_as_the_manual_says() {
     let (cluster, _worker, dir) = begin().await;
     let pinned = dir.path().join("pinned.yaml").display().to_string();

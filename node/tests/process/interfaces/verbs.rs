@@ -265,6 +265,7 @@ async fn people_decide_and_repair_for_many_runs_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn operators_see_and_steer_what_the_cluster_does() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
@@ -326,6 +327,7 @@ async fn operators_see_and_steer_what_the_cluster_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn schedules_and_triggers_are_made_tried_and_paused() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
@@ -437,6 +439,7 @@ spec:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn why_names_who_is_missing_and_what_failed() {
     let cluster = Cluster::start(1).await;
     apply(&cluster.client(), ONCE).await;

@@ -104,6 +104,7 @@ async fn a_node_calls_urls_and_sends_signals_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_that_needs_attention_is_told_to_the_operators_address_also_by_the_next_leader() {
     let stub = Stub::default();
     let address = format!("http://127.0.0.1:{}/echo", stub.start().await);
@@ -210,6 +211,7 @@ async fn why_tells_what_a_gate_measures_what_a_call_got_and_that_there_is_a_newe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_gate_outlives_the_nodes_that_watch_it() {
     let stub = Stub::default();
     let port = stub.start().await;

@@ -66,6 +66,7 @@ async fn a_leader_that_dies_after_a_parent_was_told_of_an_end_changes_nothing() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn children_are_cancelled_with_their_parent_and_carry_its_trace() {
     let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -270,6 +271,7 @@ async fn a_run_replaces_a_long_queue_and_no_run_of_it_begins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_run_that_is_repaired_after_its_end_waits_for_its_concurrency_key_again() {
     let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();

@@ -77,6 +77,7 @@ async fn compared(client: &Client, run_id: &str) -> v1::ExplainRunResponse {
 
 /// With four nodes, a node has no replica of some shards, and must ask others for their runs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn after_ten_good_runs_a_hanging_one_is_late_and_unusually_long() {
     let cluster = Cluster::start_with(4, &[("QUORUS_SHARDS", "4")]).await;
     let client = cluster.client();

@@ -149,6 +149,7 @@ async fn runs_that_can_not_be_exported_stay_and_hold_up_no_other_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn runs_whose_time_has_come_are_exported_and_go_from_every_node_also_when_a_leader_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_str().unwrap().to_owned();
@@ -287,6 +288,7 @@ async fn what_needs_a_person_is_listed_until_somebody_settles_it() {
 
 /// A follower applies most records later, but must not show less because of that.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_follower_lists_dead_letters_that_are_as_fresh_as_its_runs() {
     let cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1")]).await;
     let client = cluster.client();
@@ -318,6 +320,7 @@ async fn a_follower_lists_dead_letters_that_are_as_fresh_as_its_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_watch_on_a_follower_begins_with_all_that_the_follower_knows() {
     let cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1")]).await;
     let client = cluster.client();

@@ -28,6 +28,7 @@ async fn pages(client: &Client, run_id: &str, step: &str, page_size: u32) -> Vec
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_item_is_read_page_by_page_also_when_the_output_can_not_hold_them() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
@@ -76,6 +77,7 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn workers_do_each_of_many_items_once_although_the_leader_dies_in_the_middle() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();

@@ -136,6 +136,7 @@ async fn what_can_not_be_done_to_a_run_is_refused_with_its_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_container_that_goes_on_times_out_although_its_first_time_is_over() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

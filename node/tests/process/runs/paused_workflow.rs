@@ -36,6 +36,7 @@ async fn runs_of(client: &Client, filter: &str) -> Vec<v1::Run> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_paused_workflow_begins_nothing_until_it_is_resumed_through_the_death_of_a_node() {
     let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -135,6 +136,7 @@ async fn a_paused_workflow_begins_nothing_until_it_is_resumed_through_the_death_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_start_that_comes_after_the_answer_begins_also_not_by_a_leader_that_slept_through_it() {
     let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();

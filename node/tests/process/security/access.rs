@@ -131,6 +131,7 @@ fn get(namespace: &str, run_id: &str) -> v1::GetRunRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_role_allows_what_the_manual_says_and_nothing_else() {
     let (cluster, _) = Cluster::start_secure(3).await;
     let stranger = cluster.secure_client_with(cluster.secure_endpoints(), None);

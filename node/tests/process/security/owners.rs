@@ -78,6 +78,7 @@ async fn fires(client: &Client, status: FiringStatus) -> v1::Firing {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn schedules_and_triggers_have_the_permissions_of_their_owner() {
     let (cluster, _) = Cluster::start_secure(1).await;
     let (admin, client) = (cluster.local_admin(), cluster.secure_client());

@@ -253,6 +253,7 @@ async fn policies_that_deny_everything_stop_no_compensation_and_no_change_of_pol
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_policy_gives_each_step_one_verdict_while_leaders_are_killed() {
     const RUNS: usize = 12;
     let mut cluster = Cluster::start_with(3, &[("QUORUS_GROUPS", "2"), ("QUORUS_SHARDS", "2")]).await;

@@ -66,6 +66,7 @@ async fn a_secure_cluster_works_and_goes_on_while_nodes_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_secure_cluster_refuses_plaintext_strangers_and_used_tokens() {
     let (mut cluster, token) = Cluster::start_secure(3).await;
     let refused = cluster.client().cluster_status().await.unwrap_err();

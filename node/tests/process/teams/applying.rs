@@ -166,6 +166,7 @@ async fn deletions_are_shown_by_diff_and_limited_before_the_first_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn nothing_to_apply_is_a_mistake_and_deletes_nothing() {
     let cluster = Cluster::start(1).await;
     let folder = tempfile::tempdir().unwrap();

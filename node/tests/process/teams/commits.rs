@@ -14,6 +14,7 @@ fn schedule(name: &str, workflow: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_commit_is_judged_by_its_result_and_its_dry_run_ends_the_same() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
@@ -44,6 +45,7 @@ async fn a_commit_is_judged_by_its_result_and_its_dry_run_ends_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_set_owns_its_definitions_and_is_pruned_in_namespaces_that_were_applied_together() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
@@ -66,6 +68,7 @@ async fn a_set_owns_its_definitions_and_is_pruned_in_namespaces_that_were_applie
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn of_two_syncs_of_five_hundred_definitions_at_once_one_stays_whole() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
@@ -87,6 +90,7 @@ async fn of_two_syncs_of_five_hundred_definitions_at_once_one_stays_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_part_of_a_commit_needs_its_own_permission() {
     let (cluster, _) = Cluster::start_secure(1).await;
     let author = User::admin(&cluster).member("author", "shop");
@@ -114,6 +118,7 @@ async fn tabs_and_odd_spaces_in_a_policy_are_named_as_the_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_policy_is_confirmed_through_every_node_and_open_parents_of_a_pruned_workflow_are_named() {
     let cluster = Cluster::start(3).await;
     let user = User::admin(&cluster);
@@ -132,6 +137,7 @@ async fn a_policy_is_confirmed_through_every_node_and_open_parents_of_a_pruned_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn pipelines_with_one_set_do_not_prune_each_other() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);

@@ -40,6 +40,7 @@ async fn redrive(user: &User<'_>, flag: &std::path::Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn labels_starter_usage_budgets_and_logs_of_a_family() {
     let (cluster, dir) = (Cluster::start(1).await, tempfile::tempdir().unwrap());
     let (user, flag) = (User::admin(&cluster), dir.path().join("flag"));
@@ -81,6 +82,7 @@ async fn labels_starter_usage_budgets_and_logs_of_a_family() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_override_covers_the_descendants_of_its_run() {
     let (cluster, dir) = (Cluster::start(1).await, tempfile::tempdir().unwrap());
     let (user, flag) = (User::admin(&cluster), dir.path().join("flag"));

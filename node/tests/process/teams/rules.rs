@@ -7,6 +7,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn invented_units_hide_no_price_and_no_unit_of_a_budget() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
@@ -70,6 +71,7 @@ async fn a_policy_knows_the_hosts_in_constants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn who_posts_to_a_trigger_can_not_approve_its_run() {
     let ((cluster, _), issuer) = (Cluster::start_secure(1).await, Issuer::start().await);
     let admin = User::admin(&cluster);

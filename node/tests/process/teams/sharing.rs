@@ -19,6 +19,7 @@ async fn secure_with(settings: &[(&str, &str)]) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_team_can_neither_open_the_breaker_nor_spend_the_budget_of_another() {
     let (cluster, _) = Cluster::start_secure(1).await;
     let admin = User::admin(&cluster);
@@ -45,6 +46,7 @@ async fn a_team_can_neither_open_the_breaker_nor_spend_the_budget_of_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_trigger_uses_only_the_secrets_of_its_namespace() {
     let cluster = secure_with(&[("QUORUS_SECRET_HOOK", "s3cret")]).await;
     let admin = User::admin(&cluster);
@@ -62,6 +64,7 @@ async fn a_trigger_uses_only_the_secrets_of_its_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn waiting_gates_of_one_team_leave_slots_to_another() {
     let cluster = secure_with(&[("QUORUS_BUILTIN_CONCURRENCY", "4"), ("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
     let admin = User::admin(&cluster);
@@ -113,6 +116,7 @@ async fn quotas_count_child_runs_bytes_and_definitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_holder_of_a_key_gets_its_child_although_those_who_wait_for_the_key_fill_the_quota() {
     let cluster = secure_with(&[("QUORUS_LIMITS_OPEN_RUNS", "3")]).await;
     let shop = User::admin(&cluster).member("owner", "shop");
@@ -133,6 +137,7 @@ async fn the_holder_of_a_key_gets_its_child_although_those_who_wait_for_the_key_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn beside_ten_thousand_waiting_tasks_another_namespace_gets_the_next_slot() {
     let cluster = Cluster::start(1).await;
     let (user, client) = (User::admin(&cluster), cluster.client());

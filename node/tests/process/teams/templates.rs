@@ -28,6 +28,7 @@ fn output(user: &User, run: &str) -> serde_json::Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_workflow_keeps_its_copy_of_a_template_until_it_is_applied_again() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
@@ -48,6 +49,7 @@ async fn a_workflow_keeps_its_copy_of_a_template_until_it_is_applied_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_team_uses_only_shared_templates_and_policies_see_their_steps() {
     let (cluster, _) = Cluster::start_secure(1).await;
     let admin = User::admin(&cluster);

@@ -18,6 +18,7 @@ async fn until_runs(user: &User<'_>, workflow: &str, count: usize) -> Vec<Value>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_repaired_run_has_one_event_for_each_status_and_a_pause_loses_none() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
@@ -179,6 +180,7 @@ async fn with_each_end_a_second_failure_is_a_second_event() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn polls_hide_no_other_run_and_a_viewer_sees_no_cursor() {
     let (cluster, _) = Cluster::start_secure(1).await;
     let user = User::admin(&cluster);

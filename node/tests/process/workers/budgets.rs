@@ -50,6 +50,7 @@ async fn a_run_without_money_waits_for_more_also_when_its_leader_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_budget_of_a_limit_is_for_all_runs_on_all_nodes() {
     let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -106,6 +107,7 @@ spec:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_tasks_of_a_team_wait_for_its_budget_while_its_compensations_and_other_teams_go_on() {
     let cluster = Cluster::start_with(1, &[]).await;
     let client = cluster.client();

@@ -266,6 +266,7 @@ fn output_of_step(setup: &Setup, run: &v1::Run) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn step_files_that_a_definition_names_are_not_pruned() {
     let setup = Setup::with_folder().await;
     let mut files = Vec::new();

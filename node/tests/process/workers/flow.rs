@@ -78,6 +78,7 @@ pub async fn until_limit_is_known(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn tasks_go_to_workers_with_the_labels_and_not_to_drained_ones_or_from_paused_queues() {
     let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
@@ -165,6 +166,7 @@ async fn tasks_go_to_workers_with_the_labels_and_not_to_drained_ones_or_from_pau
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_limit_holds_over_all_nodes_also_when_its_keeper_dies() {
     const MOST: usize = 3;
     let mut cluster = Cluster::start_three_leaders().await;
@@ -228,6 +230,7 @@ async fn a_limit_holds_over_all_nodes_also_when_its_keeper_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_open_breaker_delays_attempts_uses_none_up_and_survives_a_restart() {
     let mut cluster = Cluster::start(1).await;
     let client = cluster.client();
@@ -284,6 +287,7 @@ async fn an_open_breaker_delays_attempts_uses_none_up_and_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_limit_that_says_so_fails_what_finds_no_room() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

@@ -19,6 +19,7 @@ fn one_file_can_have_all_definitions_of_a_team() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_definition_that_is_too_large_is_refused_alone() {
     let large = workflow("", &format!("container: {{image: {}}}", "a".repeat(quorus_language::TEXT_BYTES_MAX)));
     let all = imported(&(large + &document("WorkflowTemplate", "t", &format!("templates: [{SAY}]"))));
@@ -27,6 +28,7 @@ fn a_definition_that_is_too_large_is_refused_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dag_can_have_thousands_of_tasks() {
     let chain = (1..3_000).rev().map(|number| format!("t{number}: t{}.Succeeded", number - 1));
     let tasks: Vec<String> = chain.chain(["t0".to_owned()]).collect();
@@ -45,6 +47,7 @@ fn nested(levels: usize, calls: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_beyond_the_limits_are_refused() {
     for kind in ["Workflow", "WorkflowTemplate"] {
         assert_refused(&document(kind, "w", &nested(5_000, 1)), "call each other in a row");

@@ -182,6 +182,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, rng_seed: RngSeed::Fixed(17), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn a_value_arrives_whole_and_nothing_of_it_runs(value in values()) {
         let folder = std::env::temp_dir().join(format!("quorus-commands-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();

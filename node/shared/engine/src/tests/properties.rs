@@ -409,6 +409,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, max_shrink_iters: 3_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn every_run_keeps_the_laws_and_ends(
         shapes in shapes(2),
         frame in frame(),

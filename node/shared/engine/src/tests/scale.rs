@@ -129,6 +129,7 @@ fn a_fan_out_and_in_of_10_000_is_cut_into_decisions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_of_10_000_items_takes_the_same_events_and_leaves_nothing_to_remember() {
     let work = StepDefinition { with: Some(json!("${item.n}")), ..step("work".to_owned(), vec![], task()) };
     let check = step("check".to_owned(), vec!["work".to_owned()], Kind::Set(json!("${steps.work.output}")));
@@ -315,6 +316,7 @@ fn a_plan_of_10_000_steps_with_distant_reads_is_made() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_full_of_mistakes_is_refused_in_time() {
     let steps = (0..STEPS)
         .map(|index| StepDefinition {
@@ -407,6 +409,7 @@ fn complete_first(world: &mut World, output: Option<crate::Payload>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn further_items_wait_while_the_open_steps_are_large() {
     let mut world = wide_loop(24, 1_900_000);
     let queued = |world: &World| world.run.open_steps().filter(|(_, state)| state.status == StepStatus::Queued).count();
@@ -418,6 +421,7 @@ fn further_items_wait_while_the_open_steps_are_large() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nested_loops_open_a_bounded_number_of_entries() {
     let each = |id: &str, inner| {
         let items = ForEachDefinition { items: Some(json!(vec![0; 1_000])), steps: vec![inner], max_parallel: 1_000, ..Default::default() };
@@ -443,6 +447,7 @@ fn a_run_fails_when_it_holds_more_than_the_node_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_loop_of_small_items_fails_when_they_fill_the_run() {
     let mut world = wide_loop(1_010, 1);
     world.run_bytes_max = 250_000;

@@ -59,6 +59,7 @@ fn the_reasons_of_errors_are_those_that_are_returned() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_codes_of_mistakes_are_those_that_are_reported() {
     let manual = listed(&page("language/mistakes.md"));
     let calls = [("Finding::error(", 0), ("Problem::error(", 1), ("self.error(", 1)].into_iter();

@@ -60,11 +60,13 @@ fn a_text_full_of_mistakes_gives_a_bounded_answer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_documents_share_one_text() {
     assert_eq!(read_all(&"---\na\n".repeat(100_000), "x").len(), 100_000);
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_steps_load() {
     let mut text =
         String::from("api_version: quorus/v1\nkind: Workflow\nmetadata: {name: x}\nspec:\n  steps:\n  - {id: s0, task: {type: exec}}\n");

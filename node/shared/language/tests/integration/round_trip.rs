@@ -171,6 +171,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn yaml_reads_back_as_the_same_message(choices in choices()) {
         let workflow = workflow(choices);
         let printed = to_yaml(&workflow);
@@ -179,6 +180,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn json_reads_back_as_the_same_message(choices in choices()) {
         let workflow = workflow(choices);
         let printed = to_json_value(&workflow);
@@ -189,6 +191,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_digest_does_not_depend_on_how_it_was_printed(choices in choices()) {
         let workflow = workflow(choices);
         let (bytes, digest) = canonical(&workflow);
@@ -211,6 +214,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_field_takes_part() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut seen = std::collections::BTreeSet::new();

@@ -147,6 +147,7 @@ fn removal(leader: &Shard, runs: &[u32]) -> log::Record {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_run_and_its_neighbours_are_removed_with_the_same_result_as_on_a_good_replica() {
     let around: Vec<u32> = (1..20).filter(|run| *run != 5).collect();
     for family in [Family::History, Family::Payload, Family::Signal, Family::Info, Family::Head] {

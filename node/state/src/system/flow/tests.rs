@@ -372,6 +372,7 @@ fn command(op: &Op) -> FlowCommand {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn slots_do_what_the_model_does(ops in proptest::collection::vec(op(), 1..60)) {
         let mut group = Group::new();
         let mut model = Model::default();

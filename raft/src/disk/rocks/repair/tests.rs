@@ -95,6 +95,7 @@ fn failed_merge(disk: &RocksDisk) -> DiskError {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_file_stays_while_its_rows_are_needed_and_is_removed_afterwards() {
     let (folder, file) = damaged();
     let path = file.display().to_string();
@@ -205,6 +206,7 @@ fn a_missing_blob_file_is_damage_that_any_read_reports() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_damaged_part_of_a_blob_file_gives_a_wrong_value_or_goes_unnoted() {
     // The fields of the file's header, of the first record's header, its key, and its value.
     for at in [0, 4, 8, 12, 13, 30, 38, 46, 54, 58, 62, 90] {

@@ -173,6 +173,7 @@ proptest! {
     }
     /// Most of the plans above have containers, so test some without.
     #[test]
+    #[ignore = "slow"]
     fn a_run_without_containers_does_what_the_model_says(nodes in plans::plans(0, 8), seed in any::<u64>()) {
         compare(&Workflow::new(&nodes, seed & 1 == 0), |model, time| happening(model, seed, time))?;
     }
