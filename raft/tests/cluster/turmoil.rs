@@ -511,7 +511,7 @@ fn a_storm_notices_disks_that_lie_about_syncs() {
     }
     for seed in 0..3 {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-        child.args(["turmoil::a_storm_notices_disks_that_lie_about_syncs", "--exact"]).env(LYING_SEED, seed.to_string());
+        child.args(["turmoil::a_storm_notices_disks_that_lie_about_syncs", "--exact", "--ignored"]).env(LYING_SEED, seed.to_string());
         assert!(!child.output().unwrap().status.success(), "seed {seed} passed on disks that forget what they synced");
     }
 }
