@@ -47,12 +47,8 @@ upgrade() { # upgrade ARGUMENT...
 }
 
 with_last_release() {
-    # The game day of that release has its clients and workers. It takes the newer nodes from its own folder.
-    local mixed=${chaos%/*}/with-last-release
-    mkdir -p "$mixed"
-    cp -f "$old/quorus" "$old/quorus-chaos" "${chaos%/*}/quorusd" "$mixed"
-    chaos=$mixed/quorus-chaos upgrade --seed 2
-    lines[-1]+=", with the clients and workers of the last release"
+    upgrade --seed 2 --worker-command "$old/quorus-chaos worker"
+    lines[-1]+=", with the workers of the last release"
     judge old-client scripts/old-client.sh
     judge old-regions scripts/old-regions.sh
 }
